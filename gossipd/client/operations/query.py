@@ -46,7 +46,12 @@ def _run_signed(sender: QuerySender, targets: Targets, report: Report, summary: 
         return
     signer = Signer(sender.client, sender.request, targets.tags, SIGNATURE_VALID_S, report)
     signer.sign(targets.alive)
-    result = sender.send(targets.alive if targets.nodes else [], targets.tags, signature=signer.signature)
+    try:
+        result = sender.send(targets.alive if targets.nodes else [], targets.tags, signature=signer.signature)
+    except KeyboardInterrupt as interrupt:  # the daemon may have sent it
+        summary.no_ack = targets.alive
+        summary.interruption = interrupt
+        return
     # The daemon does not expect an answer from a member that has failed while the user was at a prompt.
     summary.add(result.query, list(dict.fromkeys([*targets.alive, *(result.silent or ())])))
     summary.interruption = result.interruption

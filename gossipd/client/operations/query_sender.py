@@ -76,6 +76,7 @@ class QuerySender:
         self._restarted_at = -inf  # when a query was last resumed
         self.request = request
         self.query: Query | None = None
+        self.has_timed_out = False  # whether `query` has lasted for the whole timeout of the request
         self.ended: set[str] = set()
         self.failed: set[str] = set()
         self.fetching: set[str] = set()
@@ -100,6 +101,7 @@ class QuerySender:
         Raises ClientError if the query cannot be sent, or if the connection fails before it can be resumed.
         """
         request = self.request
+        deadline = monotonic() + (request.timeout_s or inf)
         query = self.query = self.client.query(
             request.name,
             request.payload,
@@ -112,7 +114,6 @@ class QuerySender:
             label=f"{invoking_user()}, {label}" if label else invoking_user(),
             signature=signature,
         )
-        deadline = monotonic() + (request.timeout_s or inf)
         was_resumed = False
         interruption: Interruption | None = None
         try:
@@ -132,6 +133,7 @@ class QuerySender:
                     was_resumed = True
         except KeyboardInterrupt as interrupt:
             interruption = interrupt
+        self.has_timed_out = monotonic() >= deadline
         if self._fetcher is not None:
             interruption = self._fetcher.finish(isinstance(interruption, KeyboardInterrupt)) or interruption
         # A restarted daemon does not know which members the query was sent to.

@@ -16,6 +16,7 @@ from gossipd.client.operations.query_progress import Report, SignatureAged, Sign
 from gossipd.client.operations.query_sender import Request
 from gossipd.client.operations.signing_errors import KeygenFailed, KeygenMissing, SignedQueryTooLarge, SigningError
 from gossipd.client.operations.signing_key import SigningKey, select_key
+from gossipd.memory_file import memory_file
 from gossipd.model.handlers import script_input
 from gossipd.model.statement import CLOCK_SKEW_S, NAMESPACE, Statement, encode_statement, input_digest, join_signature
 from gossipd.text import to_text
@@ -88,12 +89,12 @@ class Signer:
 def _run_ssh_keygen(key: SigningKey, statement: bytes, report: Report) -> bytes:
     """Return the armored signature of `statement`. Raises SigningError."""
     with reporting(report, Signing(is_in_agent=bool(key.public))), ExitStack() as stack:
-        public = [_memory_file(key.public, stack)] if key.public else []
+        public = [stack.enter_context(memory_file(key.public))] if key.public else []
         path = f"/dev/fd/{public[0]}" if public else key.name
         try:
             process = subprocess.Popen(
                 ["ssh-keygen", "-q", "-Y", "sign", "-n", NAMESPACE, "-f", path],
-                stdin=_memory_file(statement, stack),
+                stdin=stack.enter_context(memory_file(statement)),
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
                 pass_fds=public,
@@ -117,14 +118,6 @@ def _run_ssh_keygen(key: SigningKey, statement: bytes, report: Report) -> bytes:
         needs_terminal = "passphrase" in complaint and not _has_terminal()
         raise KeygenFailed(key.name, complaint, key_file="" if key.public else key.name, needs_terminal=needs_terminal)
     return signature
-
-
-def _memory_file(content: bytes, stack: ExitStack) -> int:
-    """Return the descriptor of a file in memory, which works even if the disks are full. `stack` closes it."""
-    file = stack.enter_context(open(os.memfd_create("gossipctl"), "w+b"))
-    file.write(content)
-    file.seek(0)
-    return file.fileno()
 
 
 def _environment(key: SigningKey) -> dict[str, str]:

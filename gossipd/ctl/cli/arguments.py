@@ -137,6 +137,12 @@ class Arguments:
                 )
         return name
 
+    def shell_warnings(self) -> list[str]:
+        """Return a warning for each of the options --check and --reload whose command /bin/sh would misread."""
+        from gossipd.model.shell import REDIRECTION_WARNING, has_bash_redirection
+
+        return [f"--{key} {REDIRECTION_WARNING}" for key in ("check", "reload") if has_bash_redirection(self.text(key))]
+
     def tag_filters(self, *extra: str) -> dict[str, str]:
         """Return the regular expression for each tag, from all `--tag KEY=REGEX` options and the `extra` filters.
 

@@ -57,7 +57,11 @@ _QUERY_OPTIONS = (
         "--node", "NAME", "select only this member, or a range such as 'web[1-3],db1'; repeatable", LIST, hint=MEMBERS
     ),
     Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
-    Option("--timeout", "DURATION", "time limit of the query; by default it lasts as long as handlers run"),
+    Option(
+        "--timeout",
+        "DURATION",
+        "stop waiting after this time, which stops no script; by default, wait as long as handlers run",
+    ),
     Option(
         "--batch", "N", "query N members (or N%, rounded up) at a time, in name order; stop if one does not succeed"
     ),
@@ -369,7 +373,17 @@ COMMANDS = {
             arguments="-- WORD...|-",
             min_arguments=1,
             max_arguments=ANY_NUMBER,
-            options=(*_QUERY_OPTIONS, _output_option(FOLD, TEXT, JSON, JSONL)),
+            options=(
+                *_QUERY_OPTIONS,
+                Option(
+                    "--input",
+                    "FILE",
+                    "give the command this file, or standard input for -, as its input; up to 700 KiB. Not for "
+                    "secrets, because every member can read it",
+                    hint=FILES,
+                ),
+                _output_option(FOLD, TEXT, JSON, JSONL),
+            ),
         ),
         Command(
             "respond",

@@ -36,6 +36,7 @@ from gossipd.daemon.settings.validation import resolve_permissions, validate
 from gossipd.daemon.system.sandbox import sandbox_warnings
 from gossipd.errors import ConfigError
 from gossipd.model.handlers import EXEC_QUERY
+from gossipd.model.shell import REDIRECTION_WARNING, has_bash_redirection, is_misread_by_interpreter
 from gossipd.paths import SERVICE_USER
 
 SERVICE_SETTINGS = "/etc/gossipd"
@@ -48,6 +49,8 @@ INVALID_SEEDS_SHOWN_MAX = 3
 """The number of invalid addresses reported for one seed file. A file in the wrong format would have many."""
 SHEBANG_BYTES_MAX = 256
 """The kernel reads this much of a script to find its interpreter (BINPRM_BUF_SIZE in linux/binfmts.h)."""
+SCRIPT_CHARACTERS_MAX = 1 << 16
+"""This much of a script file is searched for syntax that its shell would misread."""
 _WINDOWS_SHEBANG = re.compile(rb"\xef\xbb\xbf#!|#!.*\r\n")
 _LEADING_PATH = re.compile(r"\s*(/[\w./@%+:,=-]+)(?=\s|$)")
 """Matches the first word of a command if it is an absolute path in which the shell would expand nothing."""
@@ -69,6 +72,7 @@ def settings_warnings(config: Config, paths: Iterable[str]) -> Iterator[str]:
     yield from handler_warnings(config.handlers)
     yield from unsigned_warnings(config.handlers)
     yield from check_warnings(config.services)
+    yield from redirection_warnings(config)
     yield from unit_warnings(config.services)
     yield from seed_warnings(config.join.seeds)
     yield from comma_warnings(config)
@@ -194,6 +198,20 @@ def check_warnings(services: Iterable[Service]) -> Iterator[str]:
     for service in services:
         warnings = (_check_user(service.user), check_program(service.run, service.user))
         yield from (f"service {service.name}: {warning}" for warning in warnings if warning)
+
+
+def redirection_warnings(config: Config) -> Iterator[str]:
+    """Yield a warning for each command for /bin/sh that has bash's operator &>, in its text or in its script file."""
+    commands = [(f"handler {abbreviate(handler.script)}", handler.script) for handler in config.handlers]
+    commands += [(f"service {service.name}", service.run) for service in config.services]
+    commands += [("seeds", target) for scheme, target in map(split_seed, config.join.seeds) if scheme == "exec"]
+    for owner, command in dict.fromkeys(commands):
+        if has_bash_redirection(command):
+            yield f"{owner}: the command {REDIRECTION_WARNING}"
+        if (match := _LEADING_PATH.match(command)) and os.path.isfile(match[1]):
+            with suppress(OSError), open(match[1], errors="replace") as file:
+                if is_misread_by_interpreter(file.read(SCRIPT_CHARACTERS_MAX)):
+                    yield f"{owner}: {match[1]} {REDIRECTION_WARNING}"
 
 
 def _check_user(user: str) -> str:

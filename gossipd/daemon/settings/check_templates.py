@@ -53,6 +53,7 @@ def _parse_render(command: RenderCommand, findings: TemplateFindings) -> Argumen
         return None
     if arguments.name != "render" or not arguments.words:
         return None
+    findings.warnings += [f"gossipctl render: {warning}" for warning in arguments.shell_warnings()]
     try:
         if not needs_expansion(arguments.text("service")):
             arguments.service()

@@ -30,11 +30,15 @@ SIGNAL_COPY_S = 0.1  # a signal that follows another within this time is not a s
 
 def run(arguments: Arguments) -> int:
     """Send the query, print the responses and a summary, and return the exit status."""
-    return run_query(arguments, QueryOptions(arguments), arguments.words[0], read_payload(arguments))
+    options = QueryOptions(arguments)
+    payload = read_payload(arguments)
+    return run_query(arguments, options, arguments.words[0], payload, typed_payload=payload)
 
 
-def run_query(arguments: Arguments, options: QueryOptions, name: str, payload: bytes | None) -> int:
-    """Do the work of `run`, for `exec` as well."""
+def run_query(
+    arguments: Arguments, options: QueryOptions, name: str, payload: bytes | None, typed_payload: bytes | None
+) -> int:
+    """Do the work of `run`, for `exec` as well. The command that resumes a run repeats `typed_payload`."""
     preload(is_rolling=options.plan is not None, is_signed=options.is_signed)
     request = options.request(name, payload)
     reporter = Reporter()
@@ -51,6 +55,7 @@ def run_query(arguments: Arguments, options: QueryOptions, name: str, payload: b
     view.finish(summary, sender.elapsed_ms())
     view.explain_incomplete_outputs()
     _explain_members_that_ran_nothing(options, summary)
+    _explain_missing_results(options, summary, sender.has_timed_out)
     if isinstance(summary.interruption, SigningError):
         failure = _signing_failure(summary.interruption, options)
         warn(failure.text, failure.command)
@@ -59,12 +64,10 @@ def run_query(arguments: Arguments, options: QueryOptions, name: str, payload: b
     if options.plan:
         from gossipd.ctl.commands.query.resume import StoppedRun
 
-        StoppedRun(arguments, options, summary).report(payload, targets.member_names, targets.nodes)
+        StoppedRun(arguments, options, summary).report(typed_payload, targets.member_names, targets.nodes)
     if isinstance(summary.interruption, KeyboardInterrupt):
         return Exit.INTERRUPTED
-    if view.failed:
-        return Exit.ERROR
-    return _exit_status(options, summary, targets.filter_error)
+    return view.exit_status() or _exit_status(options, summary, targets.filter_error)
 
 
 def _choose_view(arguments: Arguments, options: QueryOptions, name: str, progress: Progress) -> View:
@@ -164,7 +167,19 @@ def _explain_members_that_ran_nothing(options: QueryOptions, summary: QuerySumma
             f"not run: {clause(summary.no_handler, 'has', 'have')} no handler for query:exec; to add one, see:",
             "gossipctl exec --help",
         )
-    if options.is_signed and summary.unknown:
+
+
+def _explain_missing_results(options: QueryOptions, summary: QuerySummary, has_timed_out: bool) -> None:
+    """Say where the script is still running, because Ctrl-C and --timeout look as if they had cancelled it."""
+    clauses = []
+    if summary.no_result:
+        clauses.append(f"is still running on {names_in_sentence(summary.no_result)}")
+    if (summary.interruption or options.is_signed) and (unsure := summary.unknown + (summary.no_ack or [])):
+        clauses.append(f"may still be running on {names_in_sentence(unsure)}")
+    if clauses and (summary.interruption or has_timed_out):
+        what = "command" if options.is_exec else "script"
+        warn(f"not cancelled: gossipctl has only stopped waiting, and the {what} {', and '.join(clauses)}")
+    elif options.is_signed and summary.unknown:
         warn(f"{names_in_sentence(summary.unknown)} reported no result, so the script may or may not have run there")
 
 

@@ -71,14 +71,18 @@ class DirectoryView(View):
         except OSError as error:
             _remove(self._temporary)
             self._unwritten.setdefault(error.strerror or str(error), []).append(member)
-            self.failed = True
 
     def _write_temporary(self, data: bytes) -> None:
         with open(os.open(self._temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, FILE_MODE), "wb") as file:
             file.write(data)
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        write_pieces([format_with_ranges(range_rows(summary, self._acks_requested), has_shown_failures=False)])
+        rows = range_rows(summary, self._acks_requested)
+        if incomplete := {name for names in self._incomplete.values() for name in names}:
+            rows["ok"] = [name for name in rows.get("ok", []) if name not in incomplete]
+            rows["incomplete"] = list(incomplete)
+            rows = {label: names for label, names in rows.items() if names}
+        write_pieces([format_with_ranges(rows, has_shown_failures=False)])
         explain_unknown(summary)
         for error, members in self._unwritten.items():
             names = names_in_sentence(members)
@@ -86,6 +90,12 @@ class DirectoryView(View):
         if files := self._stale_files():
             shown = names_in_sentence(files, STALE_CHARACTERS_MAX)
             warn_verbatim(printable(f"warning: {self._path} also has files that are not from this run: {shown}"))
+
+    def exit_status(self) -> int:
+        if self._unwritten:
+            return Exit.ERROR
+        # Unlike the other formats, a file has no mark where its beginning is missing.
+        return Exit.PARTIAL if self._incomplete else Exit.OK
 
     def _stale_files(self) -> list[str]:
         """Return the files that could be mistaken for results of this run. A resumed run must not delete them."""

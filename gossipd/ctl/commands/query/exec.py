@@ -2,61 +2,73 @@
 
 from __future__ import annotations
 
-import fcntl
-import re
+import os
 import sys
-import termios
 
+from gossipd.client.calls import BODY_BYTES_MAX
+from gossipd.client.operations.exec_payload import INPUT_BYTES_MAX, compose_payload
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.commands.query import command
 from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.stray_input import StrayInput, find_stray_input, has_piped_data
 from gossipd.ctl.text.output import warn
+from gossipd.ctl.text.progress import Progress
 from gossipd.model.handlers import EXEC_QUERY
+from gossipd.model.shell import REDIRECTION_WARNING, is_misread_by_interpreter
+from gossipd.text import printable, to_text
 
 BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "UTF-8", b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}
-INTERPRETER_LINE = re.compile(rb"#![ \t]*(?:\S*/env(?:[ \t]+-\S+)*[ \t]+)?(?:\S*/)?([\w.+-]{1,50})")
-POSIX_SHELLS = ("sh", "dash", "ash")
-OTHER_SHELLS = ("bash", "ksh", "zsh")  # many of their scripts also run in a POSIX shell
+INPUT_ADVICE = "add --input - to pass it on, or </dev/null if it is not meant for the command"
 
 
 def run(arguments: Arguments) -> int:
-    """Read the script, send it as `gossipctl query` would, and return the exit status."""
+    """Read the script and its input, send them as `gossipctl query` would, and return the exit status."""
     options = QueryOptions(arguments)  # an invalid option is reported before the script is read
     script = _read_script(arguments)
     _validate_script(script)
-    _validate_interpreter(script)
-    status = command.run_query(arguments, options, EXEC_QUERY, script)
-    # This is tested last, when the writer of a pipe has had its time. It is no error, because a loop may own the input.
-    if arguments.words != ["-"] and _has_unread_input():
-        warn(
-            "warning: unlike ssh, exec has not passed its standard input to the command; "
-            "add </dev/null, or send the data inside a script with:",
-            "gossipctl exec -",
+    payload = compose_payload(script, _read_input(arguments))
+    if len(payload) > BODY_BYTES_MAX:
+        raise UsageError(
+            f"exec: once they are encoded, the script and its input have {len(payload)} bytes; "
+            f"the limit for a payload is {BODY_BYTES_MAX}"
         )
+    if is_misread_by_interpreter(to_text(script)):
+        arguments.warn(f"the script {REDIRECTION_WARNING}, or begin it with #!/bin/bash")
+    stray = None if arguments.words == ["-"] or arguments.text("input") else find_stray_input()
+    if stray is StrayInput.CERTAIN:
+        raise UsageError(f"exec: unlike with ssh, the command would not get standard input; {INPUT_ADVICE}")
+    if stray is StrayInput.POSSIBLE:
+        arguments.warn(f"unlike with ssh, the command does not get standard input; {INPUT_ADVICE}")
+    status = command.run_query(arguments, options, EXEC_QUERY, payload, typed_payload=script)
+    if stray is StrayInput.NONE and has_piped_data():
+        arguments.warn(f"the command did not get the data that has since arrived on standard input; {INPUT_ADVICE}")
     return status
 
 
-def _has_unread_input() -> bool:
-    """Return True if standard input is a pipe or a file in which data is waiting."""
+def _read_input(arguments: Arguments) -> bytes | None:
+    """Return the data that --input names, or None without that option. Raises UsageError."""
+    path = arguments.text("input")
+    if not path:
+        return None
+    source = "standard input" if path == "-" else path
     try:
-        return not sys.stdin.isatty() and any(fcntl.ioctl(sys.stdin.fileno(), termios.FIONREAD, bytes(4)))
-    except (AttributeError, OSError, ValueError):  # it is closed, or is a device such as /dev/null
-        return False
-
-
-def _validate_interpreter(script: bytes) -> None:
-    """Warn if the script's first line names another shell, and raise UsageError if it names another language."""
-    match = INTERPRETER_LINE.match(script)
-    if not match or (name := match[1].decode()) in POSIX_SHELLS:
-        return
-    mismatch = (
-        f"the script's first line asks for {name}, but the handler's shell runs it (/bin/sh in the example); "
-        f"to use {name}, put the line {name} <<'END' before the script, and the line END after it"
-    )
-    if name not in OTHER_SHELLS:
-        raise UsageError(f"exec: {mismatch}")
-    warn(f"warning: {mismatch}")
+        with open(0 if path == "-" else os.path.expanduser(path), "rb", closefd=path != "-") as file:
+            if file.isatty():
+                warn("reading the input from the terminal; end it with Ctrl-D")
+            with Progress(None if file.isatty() else lambda: f"reading {printable(source)}"):
+                data = file.read(INPUT_BYTES_MAX + 1)
+            is_stream = not file.seekable()
+    except OSError as error:
+        raise UsageError(f"option --input: cannot read {source}: {error.strerror}") from None
+    if len(data) > INPUT_BYTES_MAX:
+        raise UsageError(f"option --input: {source} has more than {INPUT_BYTES_MAX} bytes, which is the limit")
+    if not data and (is_stream or path == "-"):
+        raise UsageError(
+            f"option --input: {source} is empty, perhaps because a command has failed; to send no data, write",
+            "--input /dev/null",
+        )
+    return data
 
 
 def _read_script(arguments: Arguments) -> bytes:
@@ -64,6 +76,8 @@ def _read_script(arguments: Arguments) -> bytes:
     words = arguments.words
     if words[0] == "-" and len(words) > 1:
         raise UsageError("exec: give either - for a script on standard input, or -- and a command, but not both")
+    if words[0] == "-" and arguments.text("input") in ("-", "/dev/stdin"):
+        raise UsageError("exec: the script and --input cannot both come from standard input; give --input a file")
     if words[0] == "-" and sys.stdin is not None and sys.stdin.isatty():
         warn("reading the script from the terminal; end it with Ctrl-D")
     arguments.words = [" ".join(words)]
@@ -81,7 +95,7 @@ def _validate_script(script: bytes) -> None:
     if script.strip() in (b"", b"-"):
         raise UsageError("exec: the command is empty")
     if b"\0" in script:
-        raise UsageError("exec: the script contains a NUL byte, which a shell would drop; send binary data in base64")
+        raise UsageError("exec: the script contains a NUL byte, which a shell would drop; send data with --input")
     before, line_ending, _ = (script + b"\n").partition(b"\r\n")
     if line_ending:
         line = before.count(b"\n") + 1

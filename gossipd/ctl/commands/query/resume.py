@@ -6,6 +6,7 @@ had at that commit (docs/compatibility.md).
 
 from __future__ import annotations
 
+import os
 import sys
 import syslog
 from collections.abc import Sequence
@@ -28,7 +29,18 @@ PAYLOAD_SHOWN_BYTES_MAX = 1024  # the command reads a longer payload from standa
 SEPARATE_NODES_WIDTH_MAX = 40  # on a terminal, the command has ranges instead of a wider list of names
 CLAUSES_MAX = 8  # how many different obstacles of members the reason for a stop names
 # The options that the command repeats with their values. --rpc-auth is a secret.
-REPEATED_OPTIONS = ("rpc_socket", "rpc_addr", "batch", "pause", "wait", "timeout", "relay_factor", "key", "output_dir")
+REPEATED_OPTIONS = (
+    "rpc_socket",
+    "rpc_addr",
+    "batch",
+    "pause",
+    "wait",
+    "timeout",
+    "relay_factor",
+    "key",
+    "input",
+    "output_dir",
+)
 REPEATED_FLAGS = ("sign", "require_handler", "force", "keep_order")
 FILTERS = ("tag", "service", "exclude")
 
@@ -134,6 +146,9 @@ class StoppedRun:
         if payload and self._as_argument(payload) is None:
             what = "script" if self._options.is_exec else "payload"
             warn(f"note: give the command below the same {what} on its standard input")
+        path = self._arguments.text("input")
+        if path not in ("", os.devnull) and not os.path.isfile(os.path.expanduser(path)):
+            warn("note: give the command below the same data again, through its --input")
 
     def _command(self, nodes: list[str], payload: bytes | None, member_names: set[str]) -> str:
         """Return a shell command line that repeats this query for the members in `nodes` only."""

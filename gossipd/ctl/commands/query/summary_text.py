@@ -23,7 +23,7 @@ LABEL_WIDTH_MIN = 8  # the minimum width of the first column
 RANGES_LABEL_WIDTH = len("unsupported")  # the width of that column if the names are folded
 ROW_LINES_MAX = 3  # on a terminal, how many lines the names of one row may fill
 SUCCESSES = ("acked", "answered", "done", "ok")  # the rows that a terminal only counts
-LISTED_IN_FULL = ("failed", "no result", "no ack", "no reply", "not back")
+LISTED_IN_FULL = ("failed", "no result", "no ack", "no reply", "not back", "incomplete")
 ALL_NAMES = "-o json has all names"
 # What follows "and 12 more" in the other rows, instead of ALL_NAMES. The command that resumes a run has the not asked.
 REMARKS = {"not alive": "; see gossipctl members", "not asked": ""}

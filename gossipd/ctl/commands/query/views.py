@@ -11,7 +11,7 @@ from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.targets import Targets
 from gossipd.ctl.commands.query.summary_text import format_with_names, text_rows
 from gossipd.ctl.text.names import names_in_sentence
-from gossipd.ctl.text.output import warn, warn_verbatim
+from gossipd.ctl.text.output import Exit, warn, warn_verbatim
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.stdout import is_output_lost
 from gossipd.text import printable, to_text
@@ -27,7 +27,6 @@ class View(Receiver):
     """Shows the answers of one command, over all its batches."""
 
     def __init__(self) -> None:
-        self.failed = False  # whether it could not store an output
         self._incomplete: dict[str, list[str]] = {}  # the members whose output is incomplete, by the reason
 
     def expect(self, targets: Targets) -> None:
@@ -49,6 +48,10 @@ class View(Receiver):
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
         """Print what has been kept, and the summary."""
         raise NotImplementedError
+
+    def exit_status(self) -> int:
+        """Return the status with which the command fails because outputs were not stored, or else Exit.OK."""
+        return Exit.OK
 
     def explain_incomplete_outputs(self) -> None:
         """Warn of the outputs whose beginning is missing."""
@@ -96,7 +99,7 @@ def printable_pieces(text: str, margin: str) -> Iterator[str]:
 
 def explain_unknown(summary: QuerySummary) -> None:
     """Warn if no member is known to have succeeded, and some do not report their results."""
-    if not summary.unknown or summary.answered or summary.done:
+    if not summary.unknown or summary.answered or summary.done or summary.interruption:
         return
     if summary.no_handler and not (summary.failed or summary.no_result):
         replied = " that replied" if summary.no_ack or summary.unsupported or summary.not_asked else ""

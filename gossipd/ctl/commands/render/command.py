@@ -91,6 +91,8 @@ def _update_file(arguments: Arguments, template: Template, path: str) -> None:
         file.check(text.encode())
         return text
 
+    for warning in arguments.shell_warnings():
+        warn(f"warning: {warning}")
     with ManagedFile(path, arguments.text("check"), arguments.text("reload"), warn) as file:
         selection = select_members(arguments, path)
         _guard_against_unknown_service(arguments.service(), selection, template, path)

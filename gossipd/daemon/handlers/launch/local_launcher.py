@@ -109,7 +109,9 @@ class LocalLauncher(Launcher):
         user_variables = user.variables if user else {}
         environment = {**self._environment, **user_variables, **variables}
         try:
-            return ScriptProcess(handler.script, environment, stdin, user=user, kept_bytes=kept_bytes).finish
+            return ScriptProcess(
+                handler.script, environment, stdin, user=user, kept_bytes=kept_bytes, keeps_jobs=handler.is_signed_exec
+            ).finish
         except (OSError, ValueError) as error:
             # Memory or descriptors have run out, or the environment is too large or contains a NUL.
             raise HandlerError(str(error)) from None

@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from math import inf
+from subprocess import DEVNULL
 
 import trio
 
@@ -44,6 +45,8 @@ NEAR_TIMEOUT_FRACTION = 0.75
 TERM_GRACE_S = 2.0
 # A child that outlasts SIGKILL by this long is abandoned. It is stuck in the kernel or belongs to another user.
 KILL_GRACE_S = 1.0
+# Starting the reader for the output of background jobs may delay a result by this long.
+READER_START_S = 5.0
 # When a supervisor signals this process and its children together, a child's death may be noticed up to this much
 # earlier than this process's own signal.
 STOP_SIGNAL_SKEW_S = 0.1
@@ -117,9 +120,11 @@ class ScriptProcess:
         errors: int | None = None,
         user: User | None = None,
         kept_bytes: int = OUTPUT_BYTES_MAX,
+        keeps_jobs: bool = False,
     ) -> None:
         """Start the script, as `user` if one is given. The last `kept_bytes` of its output are kept.
 
+        With `keeps_jobs`, background jobs can go on writing to the output after the script has ended.
         `errors` is a descriptor for the script's standard error, which is otherwise part of the output. Raises OSError
         if the script cannot be started, ValueError if the environment contains a NUL, and HandlerError if this process
         may not switch to the user.
@@ -130,6 +135,7 @@ class ScriptProcess:
         self._tail = bytearray()
         self._received_bytes = 0
         self._kept_bytes = kept_bytes
+        self._keeps_jobs = keeps_jobs
         self._exited = False
         self._pidfd = _CLOSED
         self._input_fd = _CLOSED
@@ -172,6 +178,8 @@ class ScriptProcess:
             if not self._exited:
                 on_near_timeout()
                 await self._communicate((1 - NEAR_TIMEOUT_FRACTION) * timeout_s, EOF_GRACE_S)
+            if self._keeps_jobs and self._exited and self._output_fd != _CLOSED:
+                await _discard_output(self._output_fd)
         finally:
             timed_out = not self._exited
             if timed_out:
@@ -268,6 +276,15 @@ class ScriptProcess:
             if descriptor != _CLOSED:
                 os.close(descriptor)
         self._input_fd = self._output_fd = self._pidfd = _CLOSED
+
+
+async def _discard_output(descriptor: int) -> None:
+    """Leave a pipe to a reader that outlives this process and ends with the last writer, which is spared SIGPIPE."""
+    argv = ["/bin/sh", "-c", "exec 3<&0; cat <&3 &"]
+    with trio.CancelScope(deadline=trio.current_time() + READER_START_S, shield=True), suppress(OSError):
+        await trio.run_process(
+            argv, stdin=descriptor, stdout=DEVNULL, stderr=DEVNULL, check=False, start_new_session=True
+        )
 
 
 def _enlarge_pipe(descriptor: int, input_bytes: int) -> None:

@@ -9,13 +9,11 @@ them. The daemon imports this module only if it starts the scripts of handlers w
 from __future__ import annotations
 
 import logging
-import os
 import re
 import shutil
 import time
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 
 import trio
 
@@ -36,6 +34,7 @@ from gossipd.daemon.handlers.signatures.used_signatures import UsedSignatures
 from gossipd.daemon.state.files import state_file
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import ConfigError
+from gossipd.memory_file import memory_file
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.statement import NAMESPACE, split_signature
 from gossipd.text import to_bytes, to_text
@@ -175,7 +174,7 @@ def _require_touch(signature: bytes) -> None:
 async def _run_ssh_keygen(signer: Signer, line: bytes, armored: bytes) -> None:
     """Raise Refused unless ssh-keygen confirms that `signer` has signed `line`. Raises OSError if it cannot start."""
     allowed_line = b"signer %b %b\n" % (signer.key_type.encode(), b64encode(signer.key))
-    with _memory_file(allowed_line) as allowed, _memory_file(armored) as signature:
+    with memory_file(allowed_line) as allowed, memory_file(armored) as signature:
         files = ["-f", f"/proc/self/fd/{allowed}", "-s", f"/proc/self/fd/{signature}"]
         ended = await trio.run_process(
             [find_ssh_keygen(), "-Y", "verify", "-n", NAMESPACE, "-I", "signer", *files],
@@ -197,12 +196,3 @@ async def _run_ssh_keygen(signer: Signer, line: bytes, armored: bytes) -> None:
 
 async def _kill(process: trio.Process) -> None:
     process.kill()
-
-
-@contextmanager
-def _memory_file(content: bytes) -> Iterator[int]:
-    """Yield the descriptor of a file without a name, which needs no writable directory. Raises OSError."""
-    with open(os.memfd_create("gossipd-signature"), "wb") as file:
-        file.write(content)
-        file.flush()
-        yield file.fileno()

@@ -16,6 +16,7 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.client.calls import BODY_BYTES_MAX
+from gossipd.client.operations.exec_payload import INPUT_BYTES_MAX
 from gossipd.client.operations.signing_errors import (
     KeygenFailed,
     KeygenMissing,
@@ -27,6 +28,7 @@ from gossipd.ctl.commands.completion import candidates
 from gossipd.ctl.commands.query import command, fold_view
 from gossipd.ctl.commands.query.resume import PAYLOAD_SHOWN_BYTES_MAX
 from gossipd.ctl.commands.query.signing_advice import signing_failure
+from gossipd.ctl.commands.query.stray_input import StrayInput
 from tests.support.paths import ROOT
 from tests.support.processes import WAIT_S, wait_until
 from tests.support.screens import assert_screen
@@ -58,6 +60,11 @@ def test_exec_sends_the_words_as_a_signed_query(ctl, cluster, keys):
     (sent,) = cluster.sent
     assert (sent.name, sent.payload, signed_by(sent.signature, keys)) == ("exec", b"ls -l --json", "one")
     assert statement_of(sent.signature)["tags"] == {"role": "^(?:web)$"}
+
+
+def test_signing_does_without_memfd_create(ctl, cluster, keys, monkeypatch):
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    assert (ctl("exec", "--", "true")[0], signed_by(cluster.sent[0].signature, keys)) == (0, "one")
 
 
 def test_the_screen_of_exec_with_every_kind_of_result(ctl, cluster):
@@ -171,6 +178,10 @@ def test_the_progress_message_gives_way_to_a_passphrase_prompt(keys):
         ("exec --node -- reboot", "write -- before the command"),
         ("exec - -- reboot", "not both"),
         ("exec --", "exec needs"),
+        ("exec --input - -", "cannot both come from standard input"),
+        ("exec --input /missing -- cat", "cannot read /missing"),
+        ("exec --input / -- cat", "Is a directory"),
+        ("exec --input /dev/zero -- cat", "which is the limit"),
         ("exec -- '' ' '", "the command is empty"),
         ("exec -- 'uptime\r'", "CRLF"),
         ("exec --tag role= -- reboot", "the value of role is empty"),
@@ -304,35 +315,60 @@ def test_input_that_cannot_be_examined_gets_no_warning(ctl, cluster, monkeypatch
         assert ctl("exec", "--", "true")[::2] == (0, "")
 
 
-@pytest.mark.parametrize("data", [b"", b"new\n"])
-def test_input_that_the_command_does_not_get_is_pointed_out_and_left_unread(ctl, cluster, monkeypatch, data):
+@pytest.mark.parametrize("found", StrayInput)
+def test_stray_input_is_refused_or_pointed_out_once_and_left_unread(ctl, cluster, monkeypatch, found):
     reader, writer = os.pipe()
-    os.write(writer, data)
+    os.write(writer, b"new")
     os.close(writer)
+    monkeypatch.setattr("gossipd.ctl.commands.query.exec.find_stray_input", lambda: found)
     with open(reader) as stdin:
         monkeypatch.setattr(sys, "stdin", stdin)
         code, _, err = ctl("exec", "--", "cat")
-        assert (code, "has not passed its standard input" in err, stdin.read()) == (0, bool(data), data.decode())
+        assert (err.count("add --input -"), stdin.read()) == (1, "new")
+    assert (code, len(cluster.sent)) == ((2, 0) if found is StrayInput.CERTAIN else (0, 1))
 
 
 @pytest.mark.parametrize(
-    ("line", "code", "name"),
-    [
-        ("#!/bin/sh -e", 0, ""),
-        ("#! /usr/bin/env dash", 0, ""),
-        ("#!/bin/ash", 0, ""),
-        ("#!/bin/bash", 0, "bash"),
-        ("#!/bin/ksh", 0, "ksh"),
-        ("#!/usr/bin/env -i -S zsh", 0, "zsh"),
-        ("#!/usr/bin/env -S python3 -u", 2, "python3"),
-        ("#!/usr/bin/perl -w", 2, "perl"),
-    ],
+    ("size", "script_size", "code"),
+    [(0, 1, 0), (INPUT_BYTES_MAX, 30_000, 0), (INPUT_BYTES_MAX + 1, 1, 2), (INPUT_BYTES_MAX, 40_000, 2)],
 )
-def test_a_first_line_that_names_another_interpreter_is_explained(ctl, cluster, monkeypatch, line, code, name):
-    give_stdin(monkeypatch, f"{line}\ntrue\n".encode())
-    status, _, err = ctl("exec", "-")
-    assert (status, bool(cluster.sent)) == (code, code == 0)
-    assert f"put the line {name} <<'END' before" in err if name else err == ""
+def test_the_limit_of_the_input(ctl, cluster, home, size, script_size, code):
+    (home / "data").write_bytes(bytes(size))
+    status, _, err = ctl("exec", f"--input={home}/data", "--", "x" * script_size)
+    assert (status, bool(cluster.sent), "the limit" in err) == (code, code == 0, code != 0)
+
+
+def test_input_from_a_command_that_has_written_nothing_is_refused(ctl, cluster):
+    reader, writer = os.pipe()
+    os.close(writer)
+    with open(reader):
+        code, _, err = ctl("exec", f"--input=/dev/fd/{reader}", "--", "cat >file")
+    assert (code, cluster.sent) == (2, []) and "is empty" in err
+
+
+def test_the_command_that_resumes_names_the_input_and_does_not_contain_it(ctl, cluster, home, system_log):
+    (home / "data").write_text("content")
+    cluster.machines["web3"].outcome = "failed"
+    ctl("exec", "--batch=1", f"--input={home}/data", "--", "cat")
+    assert system_log[0].endswith(f" --input {home}/data --node=web3 -- cat")
+
+
+@pytest.mark.parametrize(("line", "warns"), [("#!/bin/sh -e", True), ("#!/bin/bash", False), ("", False)])
+def test_a_redirection_that_the_interpreter_would_misread_gets_a_warning(ctl, cluster, line, warns):
+    code, _, err = ctl("exec", "--", f"{line}\nfalse &>/dev/null")
+    assert (code, "write >FILE 2>&1" in err) == (0, warns)
+
+
+@pytest.mark.parametrize(("timeout_s", "code", "is_said"), [(0.05, 4, True), (9, 130, True), (9, 4, False)])
+def test_ctrl_c_and_a_timeout_say_that_the_command_is_still_running(
+    ctl, cluster, monkeypatch, timeout_s, code, is_said
+):
+    monkeypatch.setattr("gossipd.client.operations.query_sender.monotonic", lambda: cluster.now)
+    cluster.machines["web2"].outcome = "running"
+    if code == 130:
+        cluster.interrupt(after_s=0.05)
+    status, _, err = ctl("exec", f"--timeout={timeout_s}", "--", "sleep 60")
+    assert (status, err.endswith("the command is still running on web2\n")) == (code, is_said)
 
 
 @pytest.mark.parametrize(("script", "end"), [(b"false\n", " -- false\n"), (b"set -e\nfalse\n", " -- -\n")])
@@ -387,6 +423,6 @@ def test_the_command_that_resumes_asks_for_a_payload_that_cannot_be_an_argument(
 def test_exec_says_when_it_waits_for_a_script_from_the_terminal(ctl, monkeypatch, words, is_terminal, is_prompted):
     give_stdin(monkeypatch, b"true")
     monkeypatch.setattr(sys.stdin, "isatty", lambda: is_terminal)
-    monkeypatch.setattr(command, "run_query", lambda *query: 0)
+    monkeypatch.setattr(command, "run_query", lambda *query, typed_payload: 0)
     code, _, err = ctl("exec", *words)
     assert (code, "Ctrl-D" in err) == (0, is_prompted)

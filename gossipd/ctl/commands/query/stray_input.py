@@ -1,0 +1,113 @@
+"""Notices data on the standard input of `gossipctl exec` that the command would not get. It consumes none of it.
+
+`exec -- 'cat >FILE' <FILE` must be refused, but a `while read` loop around exec must keep working. A file tells them
+apart by its offset, because the loop has read a line. A pipe does so by its holders, which /proc shows: a loop shares
+the reading end with this process, a program that only leaves a pipe open has the writing end, and the shell of a
+pipeline has neither. A wrapper script looks like a loop, so a shared pipe is only a reason for a warning.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import select
+import stat
+import sys
+import termios
+from contextlib import suppress
+from enum import Enum, auto
+
+from gossipd.ctl.text.progress import Progress
+
+PIPELINE_WAIT_S = 5.0  # how long the previous command of a pipeline gets for its first byte
+CALLER_WAIT_S = 0.2  # the same for a calling program, which writes at once if it writes at all
+ANCESTORS_MAX = 32  # how many processes above this one are examined
+
+
+class StrayInput(Enum):
+    """Whether standard input has data that is meant for the command."""
+
+    NONE = auto()
+    POSSIBLE = auto()
+    CERTAIN = auto()
+
+
+def find_stray_input() -> StrayInput:
+    """Examine standard input. This waits up to PIPELINE_WAIT_S if it is an empty pipe."""
+    try:
+        descriptor = sys.stdin.fileno()
+        mode = os.fstat(descriptor).st_mode
+        if stat.S_ISREG(mode) and os.lseek(descriptor, 0, os.SEEK_CUR) == 0 and os.pread(descriptor, 1, 0):
+            return StrayInput.CERTAIN
+        if stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode):
+            return _examine_pipe(descriptor)
+    except (AttributeError, OSError, ValueError):
+        pass  # it is closed, or not open for reading
+    return StrayInput.NONE
+
+
+def has_piped_data() -> bool:
+    """Return True if standard input is a pipe or socket in which data is waiting."""
+    try:
+        is_pipe = not (sys.stdin.isatty() or sys.stdin.seekable())
+        return is_pipe and any(fcntl.ioctl(sys.stdin.fileno(), termios.FIONREAD, bytes(4)))
+    except (AttributeError, OSError, ValueError):
+        return False
+
+
+def _examine_pipe(descriptor: int) -> StrayInput:
+    is_direct, is_from_caller = _trace_pipe(descriptor)
+    is_pipeline = is_direct and not is_from_caller
+    with Progress(lambda: "waiting to see whether standard input has data"):
+        is_ready = select.select([descriptor], [], [], PIPELINE_WAIT_S if is_pipeline else CALLER_WAIT_S)[0]
+    if has_piped_data():
+        return StrayInput.CERTAIN if is_direct else StrayInput.POSSIBLE
+    if is_ready or is_from_caller:  # it has ended without data, or is idle
+        return StrayInput.NONE
+    # A pipeline that was typed at a terminal is slow, not idle.
+    return StrayInput.CERTAIN if is_pipeline and sys.stderr.isatty() else StrayInput.POSSIBLE
+
+
+def _trace_pipe(descriptor: int) -> tuple[bool, bool]:
+    """Return whether the pipe is known to lead to this command alone, and whether a calling program writes to it."""
+    # A handler, which leads its process group, is given the payload of its event whether it wants that or not.
+    is_direct = not ("SERF_EVENT" in os.environ and os.getpgrp() == os.getpid())
+    with suppress(OSError):  # an ancestor belongs to another user, or is outside this container
+        pipe = os.readlink(f"/proc/self/fd/{descriptor}")
+        pid = os.getppid()
+        for _ in range(ANCESTORS_MAX):
+            words = _read_proc(pid, "cmdline").removesuffix("\0").split("\0")
+            if words[0].startswith("sshd"):  # only root may look at its descriptors
+                return is_direct, True
+            if _is_prefix_command(words):
+                with suppress(PermissionError):
+                    pipe = os.readlink(f"/proc/{pid}/fd/0")  # sudo may put a pipe of its own in between
+            elif (access := _access_to(pipe, pid)) & stat.S_IRUSR:
+                is_direct = False
+            else:
+                # The other end of a socket has another name, so its holder cannot be found in this way.
+                return is_direct, bool(access & stat.S_IWUSR) or pipe.startswith("socket:")
+            pid = int(_read_proc(pid, "stat").rpartition(")")[2].split()[1])
+    return False, False
+
+
+def _is_prefix_command(words: list[str]) -> bool:
+    """Return True if a command line ends with the whole of this one, as that of sudo or timeout does."""
+    program, *arguments = words[-len(sys.argv) :]
+    return arguments == sys.argv[1:] and os.path.basename(program) == os.path.basename(sys.argv[0])
+
+
+def _access_to(pipe: str, pid: int) -> int:
+    """Return mode bits that say whether a process has the pipe open for reading and for writing. Raises OSError."""
+    access = 0
+    for number in os.listdir(f"/proc/{pid}/fd"):
+        link = f"/proc/{pid}/fd/{number}"
+        with suppress(FileNotFoundError):
+            if os.readlink(link) == pipe:
+                access |= os.lstat(link).st_mode
+    return access
+
+
+def _read_proc(pid: int, name: str) -> str:
+    with open(f"/proc/{pid}/{name}", "rb") as file:
+        return os.fsdecode(file.read())

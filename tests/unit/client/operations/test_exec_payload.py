@@ -1,0 +1,85 @@
+"""Composed payloads, run by real shells through the example handler and through handlers that users have copied."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import tomllib
+
+import pytest
+
+from gossipd.client.operations.exec_payload import INPUT_BYTES_MAX, compose_payload
+from tests.support.paths import ROOT
+from tests.support.processes import WAIT_S
+
+EXAMPLE = tomllib.loads((ROOT / "packaging/examples/exec.toml").read_text())["handler"][0]["run"]
+every_handler = pytest.mark.parametrize("handler", [EXAMPLE, 'eval "$(cat)"', "sh -eu"], ids=["example", "eval", "sh"])
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Return a function that returns a script's exit status and output. `programs` limits what is installed."""
+
+    def run(handler, script, data=None, programs=(), home=tmp_path):
+        for program in programs:
+            (tmp_path / program).symlink_to(shutil.which(program))
+        done = subprocess.run(
+            ["/bin/sh", "-c", handler],
+            input=compose_payload(script, data),
+            env={"HOME": home, "PATH": tmp_path if programs else os.environ["PATH"]},
+            capture_output=True,
+            timeout=WAIT_S,
+        )
+        return done.returncode, done.stdout
+
+    return run
+
+
+@every_handler
+@pytest.mark.parametrize(
+    ("script", "result"),
+    [
+        (b"#!/bin/sh -e\necho a\nfalse\necho b", (1, b"a\n")),
+        (b"#!/usr/bin/env bash -eo pipefail\nfalse | true\necho b", (1, b"")),
+        (b"#!/bin/sh\ncat\necho $# '\xff\x81\x01{}%s'\nexit 7", (7, b"0 \xff\x81\x01{}%s\n")),
+        (f"#!{sys.executable} -OS\nprint(__debug__)".encode(), (0, b"False\n")),
+        (b"#!/missing\necho a", (127, b"")),
+        (b"echo a &>/dev/null; false &>/dev/null", (1, b"")),
+    ],
+)
+def test_a_script_runs_as_it_is_written(run, handler, script, result):
+    assert run(handler, script) == result
+
+
+@every_handler
+@pytest.mark.parametrize("first_line", [b"", b"#!/bin/sh\n", b": &>/dev/null\n"])
+def test_the_input_arrives_whole_and_leaves_no_file(run, handler, first_line):
+    data = bytes(range(256)) * (INPUT_BYTES_MAX // 256)
+    status, output = run(handler, first_line + b"readlink /proc/self/fd/0; exec cat # a comment", data)
+    path, _, received = output.partition(b"\n")
+    assert status == 0 and received == data and not os.path.exists(os.path.dirname(path))
+
+
+@pytest.mark.parametrize("first_line", [b"", b"#!/bin/sh\n"])
+def test_the_example_runs_a_script_that_no_argument_could_hold_in_the_home_directory(run, tmp_path, first_line):
+    assert run(EXAMPLE, first_line + b"#" * 200_000 + b"\npwd") == (0, f"{tmp_path}\n".encode())
+
+
+def test_the_example_prefers_bash_and_runs_nothing_without_a_home_directory(run):
+    assert run(EXAMPLE, b"echo {a,b}") == (0, b"a b\n")
+    assert run(EXAMPLE, b"echo $0", programs=["cat"]) == (0, b"/bin/sh\n")
+    status, output = run(EXAMPLE, b"pwd", home="/missing")
+    assert status != 0 and output == b""
+
+
+@pytest.mark.parametrize(("script", "data"), [(b"echo started", b"data"), (b"echo started; : &>/dev/null", None)])
+def test_a_script_does_not_start_without_the_programs_that_it_needs(run, script, data):
+    status, output = run("dash", script, data, programs=["dash", "mktemp", "rm", "chmod"])
+    assert status == 127 and b"started" not in output
+
+
+def test_the_200_characters_that_members_log_have_the_script_and_none_of_the_input():
+    first, second = (compose_payload(b"wc", data)[:200] for data in (b"a", b"z"))
+    assert first == second and b" wc\n" in first
