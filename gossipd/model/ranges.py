@@ -183,6 +183,25 @@ def names_for(word: str, known: Container[str]) -> list[str]:
     return expand(word) if is_range(word) and word not in known else [word]
 
 
+def split_list(text: str, is_separator: Callable[[str], bool]) -> list[str]:
+    """Split `text` at each separator that is neither in brackets nor escaped. Items may be empty."""
+    items = []
+    start = 0
+    in_brackets = False
+    is_escaped = False
+    for position, character in enumerate(text):
+        if is_escaped and character in _SPECIAL:
+            is_escaped = False
+            continue
+        is_escaped = character == "\\"
+        if character in "[]":
+            in_brackets = character == "["
+        elif not in_brackets and is_separator(character):
+            items.append(text[start:position])
+            start = position + 1
+    return [*items, text[start:]]
+
+
 def expand(text: str) -> list[str]:
     """Return the names that `text` stands for, in the order in which they are written, each name once.
 

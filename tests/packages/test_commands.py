@@ -10,6 +10,7 @@ import json
 import secrets
 import shlex
 import time
+from base64 import b64encode
 from collections.abc import Iterator
 
 import pytest
@@ -68,9 +69,11 @@ def send(machine: Machine, script: bytes, signature: bytes) -> tuple[int | None,
 
 
 def test_the_page_shows_the_real_output(fleet):
-    fleet.follow("Read the output")
+    for section in ("Choose the members", "Scripts and input", "Read the output"):
+        fleet.follow(section)
     assert fleet.type("cat packages/web2.out") == (0, fleet.site.web2.run("dpkg -l"))
     log = fleet.site.web2.run("journalctl -u gossipd-handlers --grep 'signature accepted'")
+    assert "cat >notice" in log and "Maintenance" not in log and b64encode(b"Maintenance ").decode() not in log
     assert f"signer='{USER}@laptop'" in log and "dpkg -l" in log
 
 
@@ -127,6 +130,22 @@ def test_wait_stops_the_run_if_a_service_does_not_come_back(fleet):
     finally:
         fleet.site.web1.run("systemctl start nginx")
     assert [invocation(server, "nginx") for server in fleet.site.servers[1:]] == before
+    fleet.site.lb.wait("journalctl -t gossipctl --grep 'To resume: gossipctl exec .* stop nginx'", WITHIN_S)
+
+
+def test_piped_data_is_refused_behind_sudo_and_ssh_but_a_loop_works(fleet):
+    command = "gossipctl exec --node web1 -- cat"
+    sudo = f"sudo --preserve-env=SSH_AUTH_SOCK {command}"
+    assert [fleet.type(f"echo data | {line}")[0] for line in (command, sudo)] == [2, 2]
+    assert fleet.type(f"seq 2 | while read n; do {sudo} || exit; done")[0] == 0
+    assert fleet.laptop.run(f"echo data | ssh lb {command} 2>/dev/null || echo $?", USER) == "2\n"
+
+
+def test_a_background_job_outlives_the_handler_service(fleet):
+    job = "for i in {1..600}; do [ -e go ] && break; sleep 0.1; done; seq 100000 && touch lived"
+    assert fleet.type(f"gossipctl exec --node web1 -- '({job}) &'")[0] == 0
+    fleet.site.web1.run("systemctl stop gossipd-handlers.service; touch /root/go")
+    fleet.site.web1.wait("test -e /root/lived", WITHIN_S)
 
 
 def test_the_rolling_reboot_waits_for_a_machine_without_services_and_ends_with_the_users_own(fleet):

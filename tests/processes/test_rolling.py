@@ -8,6 +8,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import tomllib
 
 import pytest
 
@@ -74,6 +75,52 @@ def test_a_signed_run_stops_at_a_broken_service_and_resumes_with_the_rest(lab, c
     wait_until(lambda: is_up(lab.agents["lb"], "web1"), "web1 is back")
     code, out, err = ctl(*shlex.split(err.partition("To resume: gossipctl ")[2]))
     assert (code, err, (lab.directory / "ran").read_text()) == (0, "", "web1\nweb2\n")
+
+
+@pytest.fixture
+def example(lab, monkeypatch):
+    """Return the example handler, for this user and a new key. The lab's directory is the home directory."""
+    key = make_keys(lab.directory) / "one"
+    monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
+    monkeypatch.setenv("GOSSIPCTL_KEY", str(key))
+    monkeypatch.setenv("HOME", str(lab.directory))
+    (handler,) = tomllib.loads((ROOT / "packaging/examples/exec.toml").read_text())["handler"]
+    return f'on = ["query:exec"]\nrun = {json.dumps(handler["run"])}\nsigners = "{key}.pub"'
+
+
+@pytest.mark.slow
+def test_an_instance_is_up_throughout_three_broken_deploys_and_a_good_one(lab, ctl, example):
+    lb, *servers = start_members(lab, example, ("web1", "web2", "web3"))
+    record = "echo $SERF_SELF_NAME >>ran"
+    until_down = "for i in {1..600}; do grep -q 'service dow[n]' $SERF_SELF_NAME.log && break; sleep 0.05; done"
+    for order in ("web[2,1,3]", "web[1-3]", "web[3,1,2]"):
+        script = f"{record}; touch $SERF_SELF_NAME.broken; {until_down}"
+        code, _, err = ctl("exec", f"--node={order}", "--keep-order", "--batch=1", "--wait=1s", "--", script)
+        assert code == 4 and "web2 is not back" in err
+        wait_until(lambda: not is_up(lb, "web2"), "lb knows that web2 is down")
+    code, _, err = ctl(
+        "exec", "--service=web", "--batch=1", "--wait=1m", "--", f"{record}; rm -f $SERF_SELF_NAME.broken"
+    )
+    assert code == 0, err
+    assert (lab.directory / "ran").read_text().split() == ["web2"] * 4 + ["web1", "web3"]
+    assert all(is_up(lb, server.name) for server in servers)
+    assert [
+        server.name for server in servers if "service down" in (lab.directory / f"{server.name}.log").read_text()
+    ] == ["web2"]
+
+
+@pytest.mark.slow
+def test_a_job_outlives_its_command_and_a_cut_output_is_no_success(lab, ctl, example):
+    start_members(lab, example, ("web1",))
+    job = "for i in {1..600}; do [ -e go ] && break; sleep 0.05; done; seq 100000 && touch lived"
+    assert ctl("exec", "--node=web1", "--", f"nohup bash -c '{job}' &")[0] == 0
+    (lab.directory / "go").touch()
+    wait_until((lab.directory / "lived").exists, "the job has written its output")
+    for size, status, row in ((1 << 20, 0, "ok"), ((1 << 20) + 1, 4, "incomplete")):
+        code, out, _ = ctl(
+            "exec", "--node=web1", f"--output-dir={lab.directory}/out", "--", f"head -c {size} /dev/zero"
+        )
+        assert (code, out.split()) == (status, [row, "1", "web1"])
 
 
 @pytest.mark.slow

@@ -58,8 +58,8 @@ def _run_signed(sender: QuerySender, targets: Targets, report: Report, summary: 
 
 
 def _run_unsigned(sender: QuerySender, targets: Targets, skipped: Container[str], summary: QuerySummary) -> None:
-    recipients = [name for name in targets.nodes if name not in skipped]
-    if targets.nodes and not recipients:  # a query without names would go to all members
+    recipients = [name for name in targets.nodes or () if name not in skipped]
+    if targets.nodes is not None and not recipients:  # a query without names would go to all members
         return
     result = sender.send(recipients, targets.tags)
     expected = result.silent

@@ -67,10 +67,8 @@ class QuerySummary:
         """
         reached = {*self.acked, *self.answered, *self.done, *self.failed, *self.no_result}
         self.not_alive = [name for name in targets.not_alive if name not in reached]
-        if targets.nodes:
-            self.missed = self.not_alive
-        elif is_rolling:
-            self.missed = targets.expected_back
+        required = targets.named.union(targets.expected_back if is_rolling else ())
+        self.missed = [name for name in self.not_alive if name in required]
 
     def unsuccessful(self, require_handler: bool) -> list[str]:
         """Return the sorted names of the queried members that are not known to have succeeded.

@@ -48,6 +48,14 @@ def run_in_batches(sender: QuerySender, targets: Targets, plan: Plan, report: Re
     return summary
 
 
+def preview_batches(sender: QuerySender, targets: Targets, plan: Plan, report: Report) -> list[list[str]]:
+    """Return the batches of a run that would start now, which must have live targets. Raises ClientError."""
+    readiness = (
+        None if plan.wait_s is None else Readiness(RollingConnection(sender, report), targets.alive, plan, report)
+    )
+    return _divide(sender.client, targets, plan, readiness, report)
+
+
 def _divide(
     client: Client, targets: Targets, plan: Plan, readiness: Readiness | None, report: Report
 ) -> list[list[str]]:
@@ -58,7 +66,7 @@ def _divide(
     """
     own_name = DaemonState(client.stats()).name
     alive = set(targets.alive)
-    names = [name for name in targets.nodes if name in alive] if plan.keeps_order else targets.alive
+    names = [name for name in targets.nodes if name in alive] if plan.keeps_order and targets.nodes else targets.alive
     first = readiness.record_start() if readiness else set()
     batches = plan.batches(names, own_name if plan.is_paced and not plan.keeps_order else None, first)
     if plan.is_paced and own_name in alive:

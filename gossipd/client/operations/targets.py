@@ -8,7 +8,12 @@ from gossipd.client.blocking import Client, Member
 from gossipd.client.filters import anchored
 from gossipd.errors import GossipdError
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Set
+
 REBOOT_S = 15 * 60  # a member that left more recently than this may be rebooting, and is expected back
+ARBITRARY_VALUES = ("abcdefghijklmnopqrstuvwxyz", "0123456789", "ABCDEFGHIJKLMNOPQRSTUVWXYZ-_.,:/")
 
 
 class UnknownTargets(GossipdError):
@@ -25,29 +30,42 @@ class Targets:
     gossipd reports the silent members at the end of a query, but not if it restarts in the meantime, and Serf's agent
     never does. The targets are therefore taken from the member list before the query is sent. All lists hold names:
 
+    * `nodes`: the names for the query, which cannot exclude members in any other way, or None if it needs none.
     * `alive`: the selected members that are alive, in the order of their batches. That is the order of code points,
       in which web10 precedes web2. Administrators rely on it, so it must not follow the order in which names are shown.
     * `not_alive`: the other selected members, and the `unknown_names`.
     * `expected_back`: the selected members that are not alive, except those that left long ago.
     * `unknown_names`: those of `nodes` that name no member.
-    * `filtered_out`: those of `nodes` that `tags` excludes.
+    * `filtered_out`: those of `named` that `tags` excludes.
 
+    `named` is the set of those `nodes` that do not come from a wildcard, by default all that were given.
     `member_names` is the set of all members, selected or not.
     `filter_error` is "" unless an expression cannot be evaluated here, in which case no member is selected.
     """
 
-    def __init__(self, client: Client, nodes: list[str], tags: dict[str, str]) -> None:
-        self.nodes = nodes
+    def __init__(
+        self,
+        client: Client,
+        nodes: list[str],
+        tags: dict[str, str],
+        *,
+        excluded: Set[str] = frozenset(),
+        named: Set[str] | None = None,
+    ) -> None:
+        """Read the member list, and leave out the `excluded` members. Raises ClientError."""
         self.tags = tags
         members = client.members(unlisted=True)
         self.member_names = {member.name for member in members}
-        if named := set(nodes):
-            members = [member for member in members if member.name in named]
-        self.unknown_names = sorted(named - self.member_names)
+        wanted = set(nodes or self.member_names) - excluded
+        members = [member for member in members if member.name in wanted]
+        self.named = wanted.intersection(nodes if named is None else named)
+        self.unknown_names = sorted(wanted - self.member_names)
         self.filter_error = ""
         if tags:
             members, self.filter_error = _filter_by_tags(members, tags)
-        self.filtered_out = sorted(named - {*self.unknown_names, *(member.name for member in members)})
+        selected = [member.name for member in members]
+        self.nodes = [name for name in nodes or selected if name in wanted] if nodes or excluded else None
+        self.filtered_out = sorted(self.named - {*self.unknown_names, *selected})
         self.alive = sorted(member.name for member in members if member.status == "alive")
         absent = [member for member in members if member.status != "alive"]
         self.not_alive = [member.name for member in absent] + self.unknown_names
@@ -62,6 +80,25 @@ class Targets:
 def left_long_ago(member: Member) -> bool:
     """Return True if the member left more than REBOOT_S ago."""
     return member.status == "left" and member.since is not None and time() - member.since > REBOOT_S
+
+
+def excludes_nobody(tag: str, expression: str, members: list[Member]) -> bool:
+    """Return True if a tag filter, such as .* or [0-9]*, accepts a missing tag, all present values and arbitrary ones.
+
+    The last condition spares a filter such as ^$|no, which only happens to match all members at the moment.
+    """
+    from gossipd.re2.machine import Regex
+    from gossipd.re2.parser import RegexError
+
+    values = {member.tags.get(tag, "") for member in members}
+    try:
+        matches = Regex(anchored(expression)).search
+        if not matches("") or not all(map(matches, values)):
+            return False
+        selects_untagged_by_accident = "" in values and "^$" not in expression
+        return (any if selects_untagged_by_accident else all)(map(matches, ARBITRARY_VALUES))
+    except RegexError:
+        return False
 
 
 def _filter_by_tags(members: list[Member], tags: dict[str, str]) -> tuple[list[Member], str]:

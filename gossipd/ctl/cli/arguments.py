@@ -8,7 +8,7 @@ generates the help, the manual page and shell completion.
 from __future__ import annotations
 
 from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
-from gossipd.ctl.cli.spec_types import FLAG, JSON_FORMATS, LIST, Command, Option
+from gossipd.ctl.cli.spec_types import FLAG, JSON_FORMATS, LIST, SINGLE, Command, Option
 from gossipd.text import format_duration
 
 TYPE_CHECKING = False
@@ -300,6 +300,8 @@ def _parse_option(word: str, rest: Iterator[str], known: dict[str, Option], argu
         raise UsageError(f"option {name} has an empty value: {name} {option.metavar}")
     if option.choices and value not in option.choices:
         raise UsageError(f"option {name}: {value!r} is not one of {', '.join(option.choices)}")
+    if option.kind == SINGLE and arguments.text(option.key) not in ("", value):
+        raise UsageError(f"option {name} is given twice, but takes only one value")
     arguments.values[option.key] = [*arguments.texts(option.key), value] if option.kind == LIST else value
 
 

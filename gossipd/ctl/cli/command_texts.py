@@ -28,16 +28,24 @@ GROUPS = {
 }
 
 # What the descriptions of `query` and `exec` have in common.
+_SELECTION = (
+    "A member must match all of --node, --service and --tag, and no --exclude. Names may be ranges, may have the "
+    "wildcards * and ?, and are separated by commas, spaces or line breaks. An --exclude that matches no member is "
+    "an error, and so is an unknown word in a list with spaces."
+)
 _ROLLING_RUNS = (
     "With --wait, the next batch starts only when the members of the last one have been alive for 6 seconds without "
     "a break, with every service up that was up before, and when the other selected members are still in that state. "
     "Otherwise the run stops, adds the member to the row not back, and says which service is not up. "
-    "The last batch is verified too.\n--wait cannot "
+    "The last batch is verified too. A member on which a service is down that the others have up goes first, and "
+    "must bring it up. A batch waits if it has the last instances that are up of a service with more instances than "
+    "fit a batch. --force turns off these two rules.\n--wait cannot "
     "see what begins after those 6 seconds, or a program that is not a service of gossipd. A machine that is about "
     "to reboot still looks well, so a reboot also needs a --pause that is longer than the machine takes to start "
-    "shutting down; so does a service whose check has a long interval. Members and services that are down at the "
-    "start are named in a warning and then ignored, also when a run is resumed. With --pause or --wait, the node that "
-    "gossipctl is connected to comes last, and nothing verifies its own reboot. A run with --batch warns if another "
+    "shutting down; so does a service whose check has a long interval. Members that are not alive at the "
+    "start are left out. `journalctl -t gossipctl` has the command that resumes a run. With --pause or --wait, "
+    "the node that gossipctl is connected to comes last, unless it goes first or you give --keep-order, "
+    "and nothing verifies its own reboot. A run with --batch warns if another "
     "such run of the same query is under way."
 )
 
@@ -319,12 +327,12 @@ TEXTS = {
             "unknown (it runs Serf); no ack; not alive.\nREGEX is as in `gossipctl members`, but write KEY=^$ to "
             "match an empty tag. If PAYLOAD is -, it is read from standard input. It may have up to 1000000 bytes. "
             "A PAYLOAD that looks like a mangled option is rejected unless it follows --. --key implies --sign.\n"
-            f"{_ROLLING_RUNS}\nExit status 1: the query could not be signed. "
+            f"{_SELECTION}\n{_ROLLING_RUNS}\nExit status 1: the query could not be signed. "
             "Exit status 3: no live member matches, or none has a handler. A member in the row unknown may have one, "
             "so it makes the status 0 instead, or 4 with --batch or --require-handler. "
             "Exit status 4: a member is in the row failed, no result, unsupported or no ack; or gossipctl cannot "
             "tell which members should have responded; or, with --node or --batch, a member is not alive; or --wait "
-            "has stopped the run. See "
+            "has stopped the run; or a file in --output-dir is incomplete. See "
             "gossipd-handlers(7) for details and an example of a deployment."
         ),
         examples=(
@@ -345,21 +353,26 @@ TEXTS = {
         description=(
             "The words after -- are joined with spaces, as ssh joins them, and a shell on each member runs the "
             "result, so quote pipes and variables that are meant for that shell. With -, the script is read from "
-            "standard input; it may have up to 1000000 bytes, including the signature. The command is sent as the "
+            "standard input; it may have up to 1000000 bytes, including the signature. Its #! line chooses the "
+            "interpreter and its options. The command gets no input without --input, and data that is redirected "
+            "or piped to exec is then refused.\nThe command is sent as the "
             "query exec, signed by ssh-keygen. It runs only on members that have a handler for query:exec whose "
             "signers file lists your key: copy /usr/share/gossipd/examples/exec.toml to /etc/gossipd there, and "
             "reload. Under sudo, keep your agent with `sudo --preserve-env=SSH_AUTH_SOCK`. Members with the same "
             "output and result are shown together at the end. Ctrl-C stops only gossipctl, not the commands that "
-            f"have started.\n{_ROLLING_RUNS}\nExit status 0: the command has run and succeeded on every selected live "
+            f"have started.\n{_SELECTION} A --tag that could not exclude any member is refused.\n{_ROLLING_RUNS}\n"
+            "Exit status 0: the command has run and succeeded on every selected live "
             "member. Exit status 1: it could not be signed, or a file could not be written. "
             "Exit status 3: no live member matches, or none has the handler. "
             "Exit status 4: a member has failed or refused the command, lacks the handler, runs Serf or an "
             "earlier gossipd, or has not reported a result; or, with --node or --batch, a member is not alive; or "
-            "--wait has stopped the run."
+            "--wait has stopped the run; or a file in --output-dir is incomplete."
         ),
         examples=(
             ("gossipctl exec --tag role=web -- systemctl is-active nginx", "run a command on all web servers"),
             ("gossipctl exec --node 'web[1-3],db1' -- 'dpkg -l | wc -l'", "run a pipeline on four members"),
+            ("gossipctl exec --service web --exclude web2 --dry-run -- uptime", "see where a command would run"),
+            ("gossipctl exec --node 'app-*' --input motd -- 'cat >/etc/motd'", "give a command its input"),
             ("gossipctl exec --output-dir reports - <report.sh", "run a script, and save each member's output"),
             (
                 "gossipctl exec --tag role=web --batch 1 --wait 2m -- systemctl restart nginx",

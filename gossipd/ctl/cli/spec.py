@@ -18,6 +18,7 @@ from gossipd.ctl.cli.spec_types import (
     NAME,
     OWN_SERVICES,
     SERVICES,
+    SINGLE,
     TABLE,
     TEXT,
     WIDE,
@@ -54,8 +55,14 @@ GLOBAL_OPTIONS = (
 # The options that `query` and `exec` have in common.
 _QUERY_OPTIONS = (
     Option(
-        "--node", "NAME", "select only this member, or a range such as 'web[1-3],db1'; repeatable", LIST, hint=MEMBERS
+        "--node",
+        "NAME",
+        "select only these members, as in web1, 'web[1-3],db1' or 'app-* db1'; repeatable",
+        LIST,
+        hint=MEMBERS,
     ),
+    Option("--exclude", "NAME", "leave out these members, written as for --node; repeatable", LIST, hint=MEMBERS),
+    Option("--service", "NAME", "select only members that have this service, in any state", SINGLE, hint=SERVICES),
     Option("--tag", "KEY=REGEX", "select only members whose tag matches; repeatable", LIST),
     Option(
         "--timeout",
@@ -81,6 +88,7 @@ _QUERY_OPTIONS = (
         "first key, or ~/.ssh/id_*",
         hint=FILES,
     ),
+    Option("--dry-run", "", "show which members are selected, in which batches, and send nothing", FLAG),
     Option("--output-dir", "DIR", "write each member's output to DIR/NAME.out, and print only the summary", hint=FILES),
 )
 
@@ -380,6 +388,7 @@ COMMANDS = {
                     "FILE",
                     "give the command this file, or standard input for -, as its input; up to 700 KiB. Not for "
                     "secrets, because every member can read it",
+                    SINGLE,
                     hint=FILES,
                 ),
                 _output_option(FOLD, TEXT, JSON, JSONL),

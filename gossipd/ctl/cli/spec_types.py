@@ -8,6 +8,7 @@ from __future__ import annotations
 # The kinds of option.
 FLAG = "flag"  # takes no value
 VALUE = "value"  # takes a value; if it is repeated, the last one counts
+SINGLE = "single"  # takes a value, and another one is an error
 LIST = "list"  # takes a value, and may be repeated
 
 # The values of --output.

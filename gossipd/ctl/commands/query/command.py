@@ -7,7 +7,7 @@ from math import inf
 from time import monotonic
 
 from gossipd.client.operations.query import run_at_once
-from gossipd.client.operations.query_sender import QuerySender
+from gossipd.client.operations.query_sender import QuerySender, Request
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.client.operations.targets import Targets, UnknownTargets
@@ -15,10 +15,10 @@ from gossipd.cpython import signal
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.cli.spec_types import FOLD, JSON, JSONL
-from gossipd.ctl.commands.query.nodes import expand_nodes, unmatched_nodes
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.preload import preload
 from gossipd.ctl.commands.query.reporter import Reporter
+from gossipd.ctl.commands.query.selection import select_targets
 from gossipd.ctl.commands.query.views import TextView, View, clause
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.names import names_in_sentence
@@ -41,16 +41,16 @@ def run_query(
     """Do the work of `run`, for `exec` as well. The command that resumes a run repeats `typed_payload`."""
     preload(is_rolling=options.plan is not None, is_signed=options.is_signed)
     request = options.request(name, payload)
+    if arguments.flag("dry_run"):
+        return _dry_run(arguments, options, request)
     reporter = Reporter()
     view = _choose_view(arguments, options, name, reporter.progress)
     with QuerySender(lambda: connect(arguments), request, view) as sender:
         _interrupt_on_signals()
         with reporter.progress:
-            targets = Targets(sender.client, expand_nodes(arguments.texts("node"), sender.client), options.tags)
+            targets = select_targets(arguments, options, sender.client)
             view.expect(targets)
             reporter.watch(sender, targets)
-            with Progress(None):
-                _warn_of_selection(arguments, options, targets)
             summary = _send(arguments, options, sender, targets, reporter)
     view.finish(summary, sender.elapsed_ms())
     view.explain_incomplete_outputs()
@@ -64,10 +64,16 @@ def run_query(
     if options.plan:
         from gossipd.ctl.commands.query.resume import StoppedRun
 
-        StoppedRun(arguments, options, summary).report(typed_payload, targets.member_names, targets.nodes)
+        StoppedRun(arguments, options, summary).report(typed_payload, targets.member_names, targets.nodes or ())
     if isinstance(summary.interruption, KeyboardInterrupt):
         return Exit.INTERRUPTED
     return view.exit_status() or _exit_status(options, summary, targets.filter_error)
+
+
+def _dry_run(arguments: Arguments, options: QueryOptions, request: Request) -> int:
+    from gossipd.ctl.commands.query.dry_run import show_batches
+
+    return show_batches(arguments, options, request)
 
 
 def _choose_view(arguments: Arguments, options: QueryOptions, name: str, progress: Progress) -> View:
@@ -105,27 +111,6 @@ def _interrupt_on_signals() -> None:
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
         if signal.getsignal(number) != signal.SIG_IGN:  # under nohup, a run must outlast its terminal
             signal.signal(number, interrupt)
-
-
-def _warn_of_selection(arguments: Arguments, options: QueryOptions, targets: Targets) -> None:
-    """Warn of probable errors in --node and --tag."""
-    warning_count = len(arguments.warnings)
-    arguments.validate_names(targets.unknown_names, "--node")
-    is_explained = len(arguments.warnings) > warning_count
-    suggestion = _suggest_members(arguments, targets) if targets.unknown_names and not is_explained else ""
-    if suggestion:
-        arguments.warn(f"no member is named {names_in_sentence(targets.unknown_names)}{suggestion}")
-    elif targets.unknown_names and options.changes_members:
-        arguments.warn(f"no member is named {names_in_sentence(targets.unknown_names)}; see:", "gossipctl members")
-    if targets.filtered_out and not targets.filter_error:
-        arguments.warn(f"not queried, because --tag does not match: {names_in_sentence(targets.filtered_out)}")
-
-
-def _suggest_members(arguments: Arguments, targets: Targets) -> str:
-    """Return the suggestion for the values of --node that match nothing. A range with gaps is not a mistake."""
-    from gossipd.ctl.member_names import suggest_members
-
-    return suggest_members(unmatched_nodes(arguments.texts("node"), targets.member_names), targets.member_names)
 
 
 def _send(

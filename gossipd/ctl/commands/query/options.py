@@ -29,7 +29,7 @@ class QueryOptions:
         # A command has not run on a member without a handler, so exec must not report success for it.
         self.requires_handler = self.is_exec or arguments.flag("require_handler")
         self.ack = not arguments.flag("no_ack")
-        self.tags = arguments.tag_filters()
+        self.tags = _read_filters(arguments)
         self.plan = _read_plan(arguments, self.requires_handler)
         self.key_source = "--key" if arguments.text("key") else KEY_VARIABLE
         self._key_file = arguments.text("key") or os.environ.get(KEY_VARIABLE, "")
@@ -58,6 +58,18 @@ class QueryOptions:
             is_signed=self.is_signed,
             key_file=self._key_file,
         )
+
+
+def _read_filters(arguments: Arguments) -> dict[str, str]:
+    """Return the expression for each tag, from --tag and from --service, which selects the tag of a service."""
+    tags = arguments.tag_filters()
+    if service := arguments.service():
+        from gossipd.model.services.tags import SERVICE_PREFIX
+
+        if SERVICE_PREFIX + service in tags:
+            raise UsageError(f"--service {service} and --tag {SERVICE_PREFIX}{service} cannot be combined")
+        tags[SERVICE_PREFIX + service] = ".+"
+    return tags
 
 
 def _read_plan(arguments: Arguments, requires_handler: bool) -> Plan | None:

@@ -63,7 +63,7 @@ class StoppedRun:
         """
         summary = self._summary
         remaining = summary.unsuccessful(self._options.requires_handler) + summary.missed + summary.not_asked
-        if any(map(self._arguments.texts, FILTERS)):  # a name that is no member's has not passed them
+        if self._arguments.values.keys() & FILTERS:  # a name that is no member's has not passed them
             remaining = [name for name in remaining if name in member_names]
         if self._arguments.flag("keep_order"):
             remaining = list(filter(set(remaining).__contains__, typed_order))

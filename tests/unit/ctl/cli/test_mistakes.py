@@ -48,7 +48,7 @@ SPACES = ["\u3000", "\u00a0", "\u2009", "\u202f", "\u200b", "\ufeff", "\t", "\n"
         ["v2", "--tag", "role=web\r"],
         ["v2", "--tag", "\u201crole=web\u201d"],
         ["v2", "--tag", "role = web"],
-        ["v2", "--node", "alpha", "--node", "beta\u00a0"],
+        ["v2", "--node", "alpha", "--node", "beta\u200b"],
         ["v2", "--require-handler", "--no-ack"],
     ],
     ids=ascii,

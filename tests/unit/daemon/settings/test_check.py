@@ -16,6 +16,7 @@ from gossipd.config.schema import Config
 from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource
 from gossipd.daemon.settings import check
+from gossipd.daemon.settings.check_templates import validate_templates
 from gossipd.daemon.system import sandbox
 from gossipd.errors import ConfigError
 
@@ -60,6 +61,24 @@ def test_a_program_that_the_kernel_would_not_execute_is_reported(tmp_path, user,
 def test_a_directory_is_no_program_and_a_command_that_the_shell_resolves_is_not_checked(tmp_path):
     assert check.check_program(str(tmp_path)) == f"{tmp_path}: is not an executable file"
     assert check.check_program("missing") == check.check_program(f"{tmp_path}/missing$N") == ""
+
+
+def test_a_redirection_that_the_shell_would_misread_is_reported_wherever_it_is(tmp_path):
+    end = "\na &>"
+    script = write(tmp_path / "run", "#!/bin/sh\n".ljust(check.SCRIPT_CHARACTERS_MAX - len(end)) + end, 0o700)
+    longer = write(tmp_path / "long", "#!/bin/sh\n".ljust(check.SCRIPT_CHARACTERS_MAX) + end, 0o700)
+    bash = write(tmp_path / "bash", "#!/bin/bash\na &>b", 0o700)
+    text = '[join]\nseeds = ["exec:/bin/true &>b"]\n[[service]]\nname = "web"\nport = 80\nrun = "a &>b"\n'
+    text += "".join(f'[[handler]]\nrun = "{run}"\n' for run in ("a &>b", "bash -c 'a &>b'", script, longer, bash))
+    owners = [warning.partition(" has &>")[0].rpartition(": ")[::2] for warning in warnings(tmp_path, text)]
+    assert [what if what == script else owner for owner, what in owners] == [
+        "handler a &>b",
+        script,
+        "service web",
+        "seeds",
+    ]
+    (warning,) = validate_templates("gossipctl render $A b --check 'a &>b' --reload a", "/").warnings
+    assert warning.startswith("gossipctl render: --check has &>")
 
 
 def test_handlers_with_the_same_script_and_user_are_reported_once(tmp_path):

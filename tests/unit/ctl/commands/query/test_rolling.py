@@ -194,7 +194,7 @@ def test_node_takes_ranges_unless_a_member_has_that_name(ctl, cluster, values, n
     assert cluster.batches() == [names]
 
 
-@pytest.mark.parametrize("value", ["web[1-", "web[3-1]", "web1,", "web1, web2", "web[1-999999999]"])
+@pytest.mark.parametrize("value", ["web[1-", "web[3-1]", "web1,", "web[1-999999999]"])
 def test_a_malformed_range_sends_nothing(ctl, cluster, value):
     assert (ctl("query", "--node", value, "x")[0], cluster.sent) == (2, [])
 

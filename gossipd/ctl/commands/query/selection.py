@@ -1,0 +1,67 @@
+"""Selects the members of a query from --node, --exclude, --tag and --service, and catches mistakes in those options."""
+
+from __future__ import annotations
+
+from gossipd.client.blocking import Client, Member
+from gossipd.client.operations.targets import Targets, excludes_nobody
+from gossipd.ctl.cli.arguments import Arguments, UsageError
+from gossipd.ctl.commands.query.nodes import NodeList
+from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.text.names import names_in_sentence
+from gossipd.ctl.text.progress import Progress
+
+
+def select_targets(arguments: Arguments, options: QueryOptions, client: Client) -> Targets:
+    """Return the selected members, with a warning for each probable mistake. Raises UsageError or ClientError."""
+    needs_members = arguments.values.keys() & {"node", "exclude"} or (options.is_exec and options.tags)
+    members = client.members(unlisted=True) if needs_members else []
+    known = {member.name for member in members}
+    if options.is_exec:
+        _reject_useless_filters(options.tags, members)
+    included = NodeList("--node", arguments.texts("node"), known)
+    excluded = NodeList("--exclude", arguments.texts("exclude"), known)
+    if excluded.unmatched:  # the member that was meant would run the script
+        unknown = names_in_sentence(excluded.unmatched)
+        raise UsageError(f"option --exclude: no member is named {unknown}{_suggest(excluded.unmatched, known)}")
+    targets = Targets(client, included.names, options.tags, excluded=set(excluded.names), named=included.named)
+    if targets.filter_error and (excluded.names or arguments.flag("dry_run")):
+        raise UsageError(f"option --tag: cannot determine which members match: {targets.filter_error}")
+    with Progress(None):
+        _warn_of_selection(arguments, options, targets, included.unmatched)
+    return targets
+
+
+def _reject_useless_filters(tags: dict[str, str], members: list[Member]) -> None:
+    for tag, expression in tags.items():
+        if excludes_nobody(tag, expression, members):
+            from shlex import quote
+
+            from gossipd.model.services.tags import SERVICE_PREFIX
+
+            service = tag.removeprefix(SERVICE_PREFIX)
+            raise UsageError(
+                f"option --tag: {f'{tag}={expression}'!r} selects every member, because a missing tag counts as "
+                "empty; for those that have the tag, write",
+                f"--tag {quote(f'{tag}=.+')}" if service == tag else f"--service {quote(service)}",
+            )
+
+
+def _warn_of_selection(arguments: Arguments, options: QueryOptions, targets: Targets, unmatched: list[str]) -> None:
+    """Warn of probable errors in --node and --tag."""
+    warning_count = len(arguments.warnings)
+    arguments.validate_names(targets.unknown_names, "--node")
+    is_explained = len(arguments.warnings) > warning_count
+    suggestion = _suggest(unmatched, targets.member_names) if unmatched and not is_explained else ""
+    if suggestion:
+        arguments.warn(f"no member is named {names_in_sentence(targets.unknown_names)}{suggestion}")
+    elif targets.unknown_names and options.changes_members:
+        arguments.warn(f"no member is named {names_in_sentence(targets.unknown_names)}; see:", "gossipctl members")
+    if targets.filtered_out and not targets.filter_error:
+        filters = " or ".join(f"--{key}" for key in ("tag", "service") if key in arguments.values)
+        arguments.warn(f"not queried, because {filters} does not match: {names_in_sentence(targets.filtered_out)}")
+
+
+def _suggest(unmatched: list[str], known: set[str]) -> str:
+    from gossipd.ctl.member_names import suggest_members
+
+    return suggest_members(unmatched, known)
