@@ -11,9 +11,10 @@ REDIRECTION_WARNING = (
 )
 
 _INTERPRETER_LINE = re.compile(r"\s*#![ \t]*([\w/].*)")
+_COMMAND_FOR_SH = re.compile(r"""\b(?:da)?sh +-[a-z]*c +('[^']*'|"(?:[^"\\]|\\.)*")""")
 # The operator &>, and the constructs in which those characters are text. An unclosed quotation runs to the end.
 _TOKEN = re.compile(
-    r"""(?P<operator>&>) | && | \\. | '[^']*'? | (?<![^\s;&|(])\#[^\n]* | <<< | ["()`\n]
+    r"""(?P<operator>&>) | && | \\. | '[^']*'? | (?<![^\s;&|(])\#[^\n]* | <<< | \(\([^()&\n]*\)\) | ["()`\n]
     | <<-?[ \t]*['"\\]?(?P<delimiter>[A-Za-z_][\w.-]*)['"]?""",
     re.DOTALL | re.VERBOSE,
 )
@@ -36,10 +37,17 @@ def interpreter_of(script: str) -> list[str]:
     return [program, *options[0].split()]
 
 
-def is_misread_by_interpreter(script: str) -> bool:
-    """Return True if the script's #! line names a POSIX shell, and the script has the operator &>."""
-    words = " ".join(interpreter_of(script)).split()
-    return any(word.rpartition("/")[2] in POSIX_SHELLS for word in words) and has_bash_redirection(script)
+def is_command_misread(command: str) -> bool:
+    """Return True if a command for /bin/sh has the operator &>, or passes it to `sh -c`."""
+    return has_bash_redirection(command) or is_script_misread(command)
+
+
+def is_script_misread(script: str) -> bool:
+    """Return True if a script itself asks a POSIX shell to run the operator &>, with its #! line or with `sh -c`."""
+    texts = [quoted[1:-1] for quoted in _COMMAND_FOR_SH.findall(script)]
+    if any(word.rpartition("/")[2] in POSIX_SHELLS for word in " ".join(interpreter_of(script)).split()):
+        texts.append(script)
+    return any(map(has_bash_redirection, texts))
 
 
 def has_bash_redirection(script: str) -> bool:

@@ -19,12 +19,16 @@ from gossipd.text import to_bytes, to_text
 
 INPUT_BYTES_MAX = 700 << 10  # in base64, this leaves 31 KB of a payload for the script and the signature
 
-# $1 is the script, and $2 a private directory. /dev/shm has room even if the disks are full.
+_SHELLS = ("sh", "ash", "dash", "bash", "ksh", "zsh")
+# $1 is the script, and $2 a private directory. /dev/shm has room even if the disks are full. $3 has the options
+# -e and -u of the handler's shell, which also apply to a shell that is given none of its own.
 _SET_UP = """\
 set -- {script}
 set -- "$1" "$(mktemp -d /dev/shm/gossipd-exec.XXXXXX 2>/dev/null || mktemp -d)"
 [ -d "$2" ] || exit 127
-trap 'rm -rf "$2"' EXIT
+case $- in *e*) set -- "$1" "$2" -e; esac
+case $- in *u*) set -- "$1" "$2" "${{3--}}u"; esac
+trap 'rm -f "$2/script" "$2/input"; rmdir "$2" 2>/dev/null || :' EXIT
 trap 'exit 143' TERM
 printf %s "$1" >"$2/script" && chmod 700 "$2/script" || exit 127
 """
@@ -36,7 +40,7 @@ base64 -d >"$2/input" <<'END_OF_INPUT' || exit 127
 _RUN_IN_THIS_SHELL = 'rm -r "$2"; trap - EXIT TERM; eval "set --; $1"'
 _RUN_WITH_BASH_REDIRECTION = f"""\
 if [ -z "$(echo x &>/dev/null)" ]; then {_RUN_IN_THIS_SHELL}
-elif command -v bash >/dev/null; then bash "$2/script"
+elif command -v bash >/dev/null; then bash ${{3-}} "$2/script"
 else echo 'not run: this shell would misread &>, and bash is not installed; write >FILE 2>&1'; exit 127
 fi"""
 
@@ -45,7 +49,8 @@ def compose_payload(script: bytes, input_data: bytes | None) -> bytes:
     """Return a payload that runs `script` as it is written, with `input_data` on its standard input."""
     text = to_text(script)
     if interpreter := interpreter_of(text):
-        run = f'{shlex.join(interpreter)} "$2/script"'
+        options = "${3-}" if interpreter[-1].rpartition("/")[2] in _SHELLS else ""
+        run = f'{shlex.join(interpreter)} {options} "$2/script"'
     elif has_bash_redirection(text):
         run = _RUN_WITH_BASH_REDIRECTION
     elif input_data is not None:

@@ -118,6 +118,11 @@ class Readiness:
         for name in set(names) - self._to_come:
             self._expected[name] |= self._services_in(ServiceState.DOWN, name) & self._at_stake
 
+    def drained_peers(self, batch: list[str]) -> set[str]:
+        """Return the members of the run on which a service is drained whose last instances are in `batch`."""
+        needed = {service for member in self.last_instances(batch) for service in member.needed}
+        return {name for name in self._expected if self._services_in(ServiceState.DRAINED, name) & needed}
+
     def last_instances(self, batch: list[str]) -> list[Unready]:
         """Return the members of `batch` on which a service depends, because all its other instances are out of use.
 

@@ -68,7 +68,10 @@ def _divide(
     alive = set(targets.alive)
     names = [name for name in targets.nodes if name in alive] if plan.keeps_order and targets.nodes else targets.alive
     first = readiness.record_start() if readiness else set()
-    batches = plan.batches(names, own_name if plan.is_paced and not plan.keeps_order else None, first)
+    last = own_name if plan.is_paced and not plan.keeps_order else None
+    batches = plan.batches(names, last, first)
+    if readiness and (drained := readiness.drained_peers(batches[0])):  # the script may put them back into use
+        batches = plan.batches(names, last, first | drained)
     if plan.is_paced and own_name in alive:
         report(OwnNodeLast(own_name) if own_name in batches[-1] else OwnNodeEarly(own_name))
     if readiness and (members := readiness.last_instances(batches[0])):

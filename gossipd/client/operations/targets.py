@@ -85,7 +85,7 @@ def left_long_ago(member: Member) -> bool:
 def excludes_nobody(tag: str, expression: str, members: list[Member]) -> bool:
     """Return True if a tag filter, such as .* or [0-9]*, accepts a missing tag, all present values and arbitrary ones.
 
-    The last condition spares a filter such as ^$|no, which only happens to match all members at the moment.
+    The last condition spares a filter such as ^$|no or [^x]*, which only happens to match all members at the moment.
     """
     from gossipd.re2.machine import Regex
     from gossipd.re2.parser import RegexError
@@ -95,8 +95,10 @@ def excludes_nobody(tag: str, expression: str, members: list[Member]) -> bool:
         matches = Regex(anchored(expression)).search
         if not matches("") or not all(map(matches, values)):
             return False
-        selects_untagged_by_accident = "" in values and "^$" not in expression
-        return (any if selects_untagged_by_accident else all)(map(matches, ARBITRARY_VALUES))
+        selects_untagged_by_accident = "" in values and "^$" not in expression and "[^" not in expression
+        if selects_untagged_by_accident:
+            return any(map(matches, ARBITRARY_VALUES))
+        return all(map(matches, [*ARBITRARY_VALUES, *"".join(ARBITRARY_VALUES)]))  # each character by itself too
     except RegexError:
         return False
 

@@ -139,9 +139,9 @@ class Arguments:
 
     def shell_warnings(self) -> list[str]:
         """Return a warning for each of the options --check and --reload whose command /bin/sh would misread."""
-        from gossipd.model.shell import REDIRECTION_WARNING, has_bash_redirection
+        from gossipd.model.shell import REDIRECTION_WARNING, is_command_misread
 
-        return [f"--{key} {REDIRECTION_WARNING}" for key in ("check", "reload") if has_bash_redirection(self.text(key))]
+        return [f"--{key} {REDIRECTION_WARNING}" for key in ("check", "reload") if is_command_misread(self.text(key))]
 
     def tag_filters(self, *extra: str) -> dict[str, str]:
         """Return the regular expression for each tag, from all `--tag KEY=REGEX` options and the `extra` filters.

@@ -36,7 +36,7 @@ from gossipd.daemon.settings.validation import resolve_permissions, validate
 from gossipd.daemon.system.sandbox import sandbox_warnings
 from gossipd.errors import ConfigError
 from gossipd.model.handlers import EXEC_QUERY
-from gossipd.model.shell import REDIRECTION_WARNING, has_bash_redirection, is_misread_by_interpreter
+from gossipd.model.shell import REDIRECTION_WARNING, is_command_misread, is_script_misread
 from gossipd.paths import SERVICE_USER
 
 SERVICE_SETTINGS = "/etc/gossipd"
@@ -206,11 +206,11 @@ def redirection_warnings(config: Config) -> Iterator[str]:
     commands += [(f"service {service.name}", service.run) for service in config.services]
     commands += [("seeds", target) for scheme, target in map(split_seed, config.join.seeds) if scheme == "exec"]
     for owner, command in dict.fromkeys(commands):
-        if has_bash_redirection(command):
+        if is_command_misread(command):
             yield f"{owner}: the command {REDIRECTION_WARNING}"
         if (match := _LEADING_PATH.match(command)) and os.path.isfile(match[1]):
             with suppress(OSError), open(match[1], errors="replace") as file:
-                if is_misread_by_interpreter(file.read(SCRIPT_CHARACTERS_MAX)):
+                if is_script_misread(file.read(SCRIPT_CHARACTERS_MAX)):
                     yield f"{owner}: {match[1]} {REDIRECTION_WARNING}"
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.model.shell import has_bash_redirection, interpreter_of
+from gossipd.model.shell import has_bash_redirection, interpreter_of, is_command_misread
 
 
 @pytest.mark.parametrize(
@@ -38,7 +38,13 @@ def test_the_operator_is_found(script):
         "a # don't &>b",
         "bash <<-'E'\nit's &>b\n\tE",
         "a <<<b",
+        "a $((1<<b))",
     ],
 )
 def test_the_same_characters_as_text_neither_count_nor_hide_the_operator(script):
     assert not has_bash_redirection(script) and has_bash_redirection(f"{script}\na &>b")
+
+
+@pytest.mark.parametrize(("shell", "is_misread"), [("sudo /bin/sh -ec", True), ("dash -c", True), ("bash -c", False)])
+def test_a_command_that_is_passed_to_another_shell(shell, is_misread):
+    assert is_command_misread(f"{shell} 'a &>b'") == is_command_misread(f'{shell} "a &>b"') == is_misread

@@ -15,7 +15,7 @@ from gossipd.ctl.commands.query.stray_input import StrayInput, find_stray_input,
 from gossipd.ctl.text.output import warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.model.handlers import EXEC_QUERY
-from gossipd.model.shell import REDIRECTION_WARNING, is_misread_by_interpreter
+from gossipd.model.shell import REDIRECTION_WARNING, is_script_misread
 from gossipd.text import printable, to_text
 
 BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "UTF-8", b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}
@@ -25,6 +25,8 @@ INPUT_ADVICE = "add --input - to pass it on, or </dev/null if it is not meant fo
 def run(arguments: Arguments) -> int:
     """Read the script and its input, send them as `gossipctl query` would, and return the exit status."""
     options = QueryOptions(arguments)  # an invalid option is reported before the script is read
+    if arguments.text("input") in ("/dev/stdin", "/dev/fd/0"):
+        arguments.values["input"] = "-"
     script = _read_script(arguments)
     _validate_script(script)
     payload = compose_payload(script, _read_input(arguments))
@@ -33,8 +35,8 @@ def run(arguments: Arguments) -> int:
             f"exec: once they are encoded, the script and its input have {len(payload)} bytes; "
             f"the limit for a payload is {BODY_BYTES_MAX}"
         )
-    if is_misread_by_interpreter(to_text(script)):
-        arguments.warn(f"the script {REDIRECTION_WARNING}, or begin it with #!/bin/bash")
+    if is_script_misread(to_text(script)):
+        arguments.warn(f"the script {REDIRECTION_WARNING}, or use bash")
     stray = None if arguments.words == ["-"] or arguments.text("input") else find_stray_input()
     if stray is StrayInput.CERTAIN:
         raise UsageError(f"exec: unlike with ssh, the command would not get standard input; {INPUT_ADVICE}")
@@ -76,7 +78,7 @@ def _read_script(arguments: Arguments) -> bytes:
     words = arguments.words
     if words[0] == "-" and len(words) > 1:
         raise UsageError("exec: give either - for a script on standard input, or -- and a command, but not both")
-    if words[0] == "-" and arguments.text("input") in ("-", "/dev/stdin"):
+    if words[0] == "-" and arguments.text("input") == "-":
         raise UsageError("exec: the script and --input cannot both come from standard input; give --input a file")
     if words[0] == "-" and sys.stdin is not None and sys.stdin.isatty():
         warn("reading the script from the terminal; end it with Ctrl-D")

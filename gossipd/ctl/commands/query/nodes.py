@@ -93,8 +93,8 @@ class NodeList:
         """Raise UsageError if there are `unknown` names, which may be the operators of another tool."""
         if unknown:
             raise UsageError(
-                f"option {self._option}: {unknown[0]!a} is not a member, and a list has no operators or comments; "
-                "to leave a member out, write",
+                f"option {self._option}: no member is named {unknown[0]!a}. Correct or remove it, or "
+                "if it is meant to leave a member out, write",
                 "--exclude NAME",
             )
 

@@ -23,12 +23,26 @@ def select_targets(arguments: Arguments, options: QueryOptions, client: Client) 
     if excluded.unmatched:  # the member that was meant would run the script
         unknown = names_in_sentence(excluded.unmatched)
         raise UsageError(f"option --exclude: no member is named {unknown}{_suggest(excluded.unmatched, known)}")
+    if not options.is_exec and arguments.words[1:]:
+        _reject_exclusion_as_payload(arguments.words[1], known, excluded.names)
     targets = Targets(client, included.names, options.tags, excluded=set(excluded.names), named=included.named)
     if targets.filter_error and (excluded.names or arguments.flag("dry_run")):
         raise UsageError(f"option --tag: cannot determine which members match: {targets.filter_error}")
     with Progress(None):
         _warn_of_selection(arguments, options, targets, included.unmatched)
+        if gaps := excluded.named - known:
+            arguments.warn(f"option --exclude: no member is named {names_in_sentence(gaps)}")
     return targets
+
+
+def _reject_exclusion_as_payload(payload: str, known: set[str], excluded: list[str]) -> None:
+    """Raise UsageError if the shell has split a list, as in `--exclude web1 web2` or `--node 'web*' !web2`."""
+    name = payload.removeprefix("!")
+    if name in known and name not in excluded and (excluded or name != payload):
+        raise UsageError(
+            f"{payload!r} would be the payload; if it is, give it on standard input. To leave members out, write",
+            "--exclude NAME,NAME",
+        )
 
 
 def _reject_useless_filters(tags: dict[str, str], members: list[Member]) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import select
 import stat
 import sys
@@ -21,6 +22,7 @@ from gossipd.ctl.text.progress import Progress
 
 PIPELINE_WAIT_S = 5.0  # how long the previous command of a pipeline gets for its first byte
 CALLER_WAIT_S = 0.2  # the same for a calling program, which writes at once if it writes at all
+IDLE_PROGRAMS = re.compile(r"(\S*/)?(sleep|tail -f /dev/null) ")  # how a shell script keeps a pipe open
 ANCESTORS_MAX = 32  # how many processes above this one are examined
 
 
@@ -64,8 +66,18 @@ def _examine_pipe(descriptor: int) -> StrayInput:
         return StrayInput.CERTAIN if is_direct else StrayInput.POSSIBLE
     if is_ready or is_from_caller:  # it has ended without data, or is idle
         return StrayInput.NONE
-    # A pipeline that was typed at a terminal is slow, not idle.
-    return StrayInput.CERTAIN if is_pipeline and sys.stderr.isatty() else StrayInput.POSSIBLE
+    return StrayInput.CERTAIN if is_pipeline and not _is_only_held_open(descriptor) else StrayInput.POSSIBLE
+
+
+def _is_only_held_open(descriptor: int) -> bool:
+    """Return True if the writers of an empty pipe are IDLE_PROGRAMS. Any other program may just be slow."""
+    pipe = os.readlink(f"/proc/self/fd/{descriptor}")
+    writers = set()
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with suppress(OSError):
+            if _access_to(pipe, pid) & stat.S_IWUSR:
+                writers.add(_read_proc(pid, "cmdline").replace("\0", " "))
+    return bool(writers) and all(map(IDLE_PROGRAMS.match, writers))
 
 
 def _trace_pipe(descriptor: int) -> tuple[bool, bool]:

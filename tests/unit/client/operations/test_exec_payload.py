@@ -83,3 +83,15 @@ def test_a_script_does_not_start_without_the_programs_that_it_needs(run, script,
 def test_the_200_characters_that_members_log_have_the_script_and_none_of_the_input():
     first, second = (compose_payload(b"wc", data)[:200] for data in (b"a", b"z"))
     assert first == second and b" wc\n" in first
+
+
+@pytest.mark.parametrize("first_line", [b"#!/bin/sh\n", b"#!/usr/bin/env bash\n", b": &>/dev/null\n"])
+@pytest.mark.parametrize(("handler", "output"), [("sh", b"1\n2\n"), ("sh -e", b""), ("sh -u", b"1\n"), ("sh -eu", b"")])
+def test_a_strict_handler_stays_strict(run, first_line, handler, output):
+    assert run(handler, first_line + b"false; echo 1; echo 2$missing")[1] == output
+
+
+def test_a_file_that_a_script_writes_next_to_itself_is_kept(run):
+    status, output = run("sh -e", b'#!/bin/sh\ncd "$(dirname "$0")"; touch result; pwd')
+    assert (status, os.listdir(output.strip())) == (0, [b"result"])
+    shutil.rmtree(output.strip())

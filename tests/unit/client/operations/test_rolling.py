@@ -490,3 +490,11 @@ def test_the_last_instances_get_no_script_until_another_one_is_up(caller, cluste
         assert groups(caller.run(plan, nodes=names)) == {"done": names}
     cluster.after(3, lambda: cluster.add("web1", {WEB: "80"}))
     assert groups(caller.run(Plan(2, wait_s=5), nodes=names)) == {"done": names}
+
+
+def test_drained_members_precede_the_last_instance_so_that_a_good_deploy_gets_through(roll, cluster):
+    cluster.add("web2", DRAINED)
+    cluster.add("web3", DRAINED)
+    assert obstacles(roll(wait_s=1)) == {"web1": Obstacle.LAST_INSTANCE}
+    cluster.script = lambda name: cluster.set_tag(name, WEB, "80")
+    assert groups(roll(wait_s=1)) == {"done": ["web2", "web3", "web1"]}

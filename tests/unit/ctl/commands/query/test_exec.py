@@ -179,6 +179,7 @@ def test_the_progress_message_gives_way_to_a_passphrase_prompt(keys):
         ("exec - -- reboot", "not both"),
         ("exec --", "exec needs"),
         ("exec --input - -", "cannot both come from standard input"),
+        ("exec --input /dev/fd/0 -", "cannot both come from standard input"),
         ("exec --input /missing -- cat", "cannot read /missing"),
         ("exec --input / -- cat", "Is a directory"),
         ("exec --input /dev/zero -- cat", "which is the limit"),

@@ -97,7 +97,7 @@ def test_only_exec_refuses_a_pattern_that_excludes_nobody(ctl, cluster, pattern)
     assert ctl("query", f"--tag=service:web={pattern}", "x")[0] == 0
 
 
-@pytest.mark.parametrize("pattern", [".+", "^$", "80|", "^$|[0-9]+", "[^8]*"])
+@pytest.mark.parametrize("pattern", [".+", "^$", "80|", "^$|[0-9]+", "[^8]*", "([^d].*)?"])
 def test_exec_accepts_a_pattern_that_could_exclude_a_member(ctl, cluster, pattern):
     assert ctl("exec", "--dry-run", f"--tag=service:web={pattern}", "--", "true")[0] == 0
 
@@ -122,6 +122,18 @@ def test_a_name_that_looks_like_a_range_stands_for_its_member_even_right_after_a
     daemon.backend.not_found = [a_member("db[1-2]", 14, "failed")]
     out = ctl("query", "--dry-run", "--json", "--node=db[1-2]", "--node=alpha", "x")[1]
     assert json.loads(out) == {"batches": [["alpha"]], "not_alive": ["db[1-2]"]}
+
+
+@pytest.mark.parametrize(
+    ("line", "code"),
+    [("--exclude web1 web2", 2), ("--node web* !web2", 2), ("--exclude web1 web1", 0), ("--node web1 web2", 0)],
+)
+def test_a_member_to_exclude_does_not_become_the_payload(ctl, cluster, line, code):
+    assert (ctl("query", "x", *line.split())[0], bool(cluster.sent)) == (code, code == 0)
+
+
+def test_a_gap_in_an_excluded_range_gets_a_warning(ctl, cluster):
+    assert ctl("query", "--exclude=web[2,33]", "x")[2].endswith("no member is named web33\n")
 
 
 def test_a_word_is_unmatched_only_if_none_of_its_names_is_known():

@@ -20,7 +20,6 @@ def wait(*arguments, select=select.select):
     return select(*arguments)
 select.select = wait
 stray_input.PIPELINE_WAIT_S = stray_input.CALLER_WAIT_S = 0 if "idle" in sys.argv else {WAIT_S}
-sys.stderr.isatty = lambda: "terminal" in sys.argv
 for _ in range(10_000):
     if open(f"/proc/{{os.getppid()}}/stat").read().rpartition(")")[2].split()[0] == "S":
         break
@@ -51,8 +50,7 @@ def directory(tmp_path, monkeypatch):
         ("{ until_file waiting; echo late; } | ./ctl exec", "CERTAIN"),
         ("true | ./ctl exec", "NONE"),
         ("cat list | ./wrapper x", "POSSIBLE"),
-        ("until_file done | ./ctl idle", "POSSIBLE"),
-        ("until_file done | ./ctl idle terminal", "CERTAIN"),
+        ("until_file done | ./ctl idle", "CERTAIN"),
         ("while read x; do ./ctl; done <list", "NONE NONE"),
         ("cat list | while read x; do timeout 60 ./ctl $x; done", "POSSIBLE NONE"),
     ],
@@ -65,6 +63,22 @@ def test_only_input_that_is_meant_for_the_command_is_certain(shell, line, found)
 def test_a_pipe_that_the_caller_leaves_open_is_no_input(program):
     with subprocess.Popen([program, "idle"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout.read() == b"NONE\n"
+
+
+@pytest.mark.parametrize("command", ["sleep 600", "tail -f /dev/null"])
+def test_a_pipeline_that_only_keeps_the_pipe_open_is_not_refused(command):
+    with subprocess.Popen(command.split(), stdout=subprocess.PIPE) as holder:
+        try:
+            with holder.stdout:
+                process = subprocess.Popen(
+                    ["sh", "-c", f"{UNTIL}; until_file go; exec ./ctl idle"],
+                    stdin=holder.stdout,
+                    stdout=subprocess.PIPE,
+                )
+            open("go", "w").close()
+            assert process.communicate()[0] == b"POSSIBLE\n"
+        finally:
+            holder.kill()
 
 
 @pytest.mark.parametrize(("environment", "found"), [({}, b"CERTAIN\n"), ({"SERF_EVENT": "user"}, b"POSSIBLE\n")])
