@@ -60,7 +60,7 @@ def test_a_query_shows_the_result_of_each_member(lab):
         },
     )
     code, out, err = web1.ctl("query", "--timeout=4", "deploy", "v2")
-    assert (code, err) == (4, "")
+    assert code == 4 and err.endswith("the script is still running on web4\n")
     assert "answer  web1  deployed v2\n" in out
     assert re.search(r"^failed  web2  status 1 after \d+\.\d s: cp: No space left on device$", out, re.M)
     assert summary(out) == {

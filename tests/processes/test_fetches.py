@@ -100,7 +100,7 @@ def test_a_restart_between_the_result_and_the_fetch(lab: Lab, restarted: str) ->
         ctl.send_signal(signal.SIGCONT)
         _, error = ctl.communicate(timeout=COMMAND_S)
     output = (lab.directory / "out/bea.out").read_text()
-    assert ctl.returncode == 0
+    assert ctl.returncode == (0 if restarted == "ann" else 4)
     if restarted == "ann":
         assert (output, error) == (LONG, "")
     else:
