@@ -175,9 +175,10 @@ async def test_systemd_is_notified_of_readiness_when_the_sockets_work(tmp_path, 
 @in_real_time
 async def test_a_start_that_fails_halfway_leaves_nothing_bound(tmp_path):
     (tmp_path / "file").write_text("")
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
-        free.bind(("127.0.0.1", 0))
-        address = free.getsockname()
+    udp, tcp = bind_gossip(("127.0.0.1", 0))  # the port must be free for both protocols
+    address = udp.address
+    udp.close()
+    tcp.close()
     config = replace(
         a_config(tmp_path),
         network=NetworkSection(bind=f"127.0.0.1:{address[1]}"),

@@ -76,7 +76,7 @@ def test_the_example_prefers_bash_and_runs_nothing_without_a_home_directory(run)
 
 @pytest.mark.parametrize(("script", "data"), [(b"echo started", b"data"), (b"echo started; : &>/dev/null", None)])
 def test_a_script_does_not_start_without_the_programs_that_it_needs(run, script, data):
-    status, output = run("dash", script, data, programs=["dash", "mktemp", "rm", "chmod"])
+    status, output = run("dash", script, data, programs=["dash", "mktemp", "rm", "rmdir", "chmod"])
     assert status == 127 and b"started" not in output
 
 
