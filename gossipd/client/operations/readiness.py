@@ -227,7 +227,7 @@ class Readiness:
         if member.shown_status != "alive":
             return Unready(name, Obstacle.NOT_ALIVE, status=member.shown_status)
         announced = {service.service: service for service in self._services(name)}
-        up = self._services_in(ServiceState.UP, name)
+        up = {service.service for service in announced.values() if service.state is ServiceState.UP}
         not_up = tuple((service, announced.get(service)) for service in sorted(self._expected[name] - up))
         return Unready(name, Obstacle.SERVICES_NOT_UP, not_up=not_up) if not_up else None
 

@@ -64,15 +64,15 @@ def _divide(
     Members with a service down come first, because a bad script can do least harm there. In a paced run, the daemon's
     own node comes as late as possible, because the run depends on it.
     """
-    own_name = DaemonState(client.stats()).name
+    own_name = DaemonState(client.stats()).name if plan.is_paced else None
     alive = set(targets.alive)
     names = [name for name in targets.nodes if name in alive] if plan.keeps_order and targets.nodes else targets.alive
     first = readiness.record_start() if readiness else set()
-    last = own_name if plan.is_paced and not plan.keeps_order else None
+    last = None if plan.keeps_order else own_name
     batches = plan.batches(names, last, first)
     if readiness and (drained := readiness.drained_peers(batches[0])):  # the script may put them back into use
         batches = plan.batches(names, last, first | drained)
-    if plan.is_paced and own_name in alive:
+    if own_name is not None and own_name in alive:
         report(OwnNodeLast(own_name) if own_name in batches[-1] else OwnNodeEarly(own_name))
     if readiness and (members := readiness.last_instances(batches[0])):
         report(LastInstances(members))

@@ -51,10 +51,12 @@ class Targets:
         *,
         excluded: Set[str] = frozenset(),
         named: Set[str] | None = None,
+        members: list[Member] | None = None,
     ) -> None:
-        """Read the member list, and leave out the `excluded` members. Raises ClientError."""
+        """Read the member list, unless the caller has it in `members`, and leave out `excluded`. Raises ClientError."""
         self.tags = tags
-        members = client.members(unlisted=True)
+        if members is None:
+            members = client.members(unlisted=True)
         self.member_names = {member.name for member in members}
         wanted = set(nodes or self.member_names) - excluded
         members = [member for member in members if member.name in wanted]

@@ -13,8 +13,7 @@ from gossipd.ctl.text.progress import Progress
 
 def select_targets(arguments: Arguments, options: QueryOptions, client: Client) -> Targets:
     """Return the selected members, with a warning for each probable mistake. Raises UsageError or ClientError."""
-    needs_members = arguments.values.keys() & {"node", "exclude"} or (options.is_exec and options.tags)
-    members = client.members(unlisted=True) if needs_members else []
+    members = client.members(unlisted=True)
     known = {member.name for member in members}
     if options.is_exec:
         _reject_useless_filters(options.tags, members)
@@ -23,9 +22,11 @@ def select_targets(arguments: Arguments, options: QueryOptions, client: Client) 
     if excluded.unmatched:  # the member that was meant would run the script
         unknown = names_in_sentence(excluded.unmatched)
         raise UsageError(f"option --exclude: no member is named {unknown}{_suggest(excluded.unmatched, known)}")
-    if not options.is_exec and arguments.words[1:]:
+    if not options.is_exec and arguments.words[1:] and (included.names or excluded.names):
         _reject_exclusion_as_payload(arguments.words[1], known, excluded.names)
-    targets = Targets(client, included.names, options.tags, excluded=set(excluded.names), named=included.named)
+    targets = Targets(
+        client, included.names, options.tags, excluded=set(excluded.names), named=included.named, members=members
+    )
     if targets.filter_error and (excluded.names or arguments.flag("dry_run")):
         raise UsageError(f"option --tag: cannot determine which members match: {targets.filter_error}")
     with Progress(None):
