@@ -216,10 +216,7 @@ def expand(text: str) -> list[str]:
         longest = sum(map(len, texts)) + sum(max(span.width_max for span in spans) for spans in brackets)
         count += size
         characters += size * longest
-    if count > NAMES_MAX:
-        raise RangeError(f"it stands for more than {NAMES_MAX} names")
-    if characters > EXPANDED_CHARACTERS_MAX:
-        raise RangeError(f"its names have more than {EXPANDED_CHARACTERS_MAX} characters in all")
+    validate_size(count, characters)
     names: list[str] = []
     for texts, brackets in patterns:
         starts = [texts[0]]
@@ -228,6 +225,14 @@ def expand(text: str) -> list[str]:
             starts = [start + end for start in starts for end in ends]
         names += starts
     return list(dict.fromkeys(names))
+
+
+def validate_size(count: int, characters: int) -> None:
+    """Raise RangeError if `count` names with so many characters in all exceed a limit."""
+    if count > NAMES_MAX:
+        raise RangeError(f"it stands for more than {NAMES_MAX} names")
+    if characters > EXPANDED_CHARACTERS_MAX:
+        raise RangeError(f"its names have more than {EXPANDED_CHARACTERS_MAX} characters in all")
 
 
 class _Span:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gossipd.ctl.cli.arguments import UsageError
 from gossipd.ctl.text.names import PLAIN_NAMES_MAX
-from gossipd.model.ranges import NAMES_MAX, RangeError, expand, fold, split_list
+from gossipd.model.ranges import RangeError, expand, fold, split_list, validate_size
 
 WILDCARD_NAMES_MAX = 1000  # each name with a wildcard is compared with every member
 WORD_LENGTH_MAX = 30_000  # Linux limits one argument to 128 KiB, and a character may have four bytes
@@ -24,6 +24,8 @@ class NodeList:
         """Read the values of `option`, given the names of all members. Raises UsageError."""
         self._option = option
         self._known = known
+        self._name_count = 0
+        self._character_count = 0
         self._wildcard_count = 0
         self.names: list[str] = []
         self.named: set[str] = set()
@@ -65,6 +67,9 @@ class NodeList:
 
     def _add_names(self, expanded: list[str]) -> None:
         """Add the names of one word."""
+        self._name_count += len(expanded)
+        self._character_count += sum(map(len, expanded))
+        validate_size(self._name_count, self._character_count)
         names = []
         for name in expanded:
             if matches := self._match(name):
@@ -75,8 +80,6 @@ class NodeList:
         if self._known.isdisjoint(names):
             self.unmatched += names
         self.names += names
-        if len(self.named) > NAMES_MAX:
-            raise RangeError(f"it stands for more than {NAMES_MAX} names")
 
     def _match(self, name: str) -> list[str]:
         """Return the members that `name` matches if it has a wildcard, and otherwise []."""

@@ -140,6 +140,17 @@ def test_a_word_is_unmatched_only_if_none_of_its_names_is_known():
     assert NodeList("--node", ["db[1-2]", "web[1-3],lb"], {"web2"}).unmatched == ["db1", "db2", "lb"]
 
 
+@pytest.mark.parametrize(
+    ("word", "why"),
+    [("a[1-60000]", "100000 names"), ("a" * 20_000 + "[1-999]", "characters in all")],
+    ids=["names", "characters"],
+)
+def test_the_limits_of_a_range_apply_to_the_whole_list(word, why):
+    assert NodeList("--node", [word], {word.partition("[")[0] + "1"}).names
+    with pytest.raises(UsageError, match=why):
+        NodeList("--node", [f"{word},{word}"], {word.partition("[")[0] + "1"})
+
+
 def test_the_limit_of_wildcards():
     assert "a1x" in NodeList("--node", [f"a[1-{WILDCARD_NAMES_MAX}]*"], {"a1x"}).names
     with pytest.raises(UsageError, match="names with wildcards"):
