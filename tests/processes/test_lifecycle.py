@@ -223,3 +223,19 @@ def test_changing_the_bind_address_to_the_wildcard_is_no_name_conflict(lab):
     machines.wait_until_whole(WHOLE_S)
     time.sleep(OBSERVE_S)
     assert "conflict" not in g2.log_text() + machines.agents[0].log_text()
+
+
+@pytest.mark.parametrize("kind", ["gossipd", "serf"])
+def test_a_query_that_ended_while_a_member_was_frozen_does_not_run_there(lab, kind):
+    ran = lab.directory / "ran"
+    sender = lab.agent(kind, "a")
+    frozen = lab.gossipd("b", options=["--event-handler", f"query=echo $SERF_QUERY_NAME >>{ran}"])
+    lab.start_cluster(sender, frozen)
+    frozen.pause()
+    for name in "ended", "pause":  # The second one lets the timeout of the first one's packets pass.
+        assert sender.ctl("query", "--timeout", "400ms", name)[0] == 4
+    frozen.resume()
+    frozen.wait_for_log("it ended before it was read name='ended'")
+    frozen.ctl("query", "--node", "b", "marker")
+    wait_until(lambda: ran.exists() and "marker" in ran.read_text(), "the marker has run")
+    assert "ended" not in ran.read_text()

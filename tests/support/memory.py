@@ -83,6 +83,9 @@ class MemoryPort:
             await self.packet_bell.wait()
         await trio.lowlevel.checkpoint()
 
+    def last_age_s(self) -> float:
+        return 0.0
+
     def drain(self, receive: Callable[[bytes, Address], None], should_pause: Callable[[], bool] | None = None) -> int:
         """Pass up to BATCH_MAX pending packets to `receive`, and return their number."""
         for count in range(BATCH_MAX):

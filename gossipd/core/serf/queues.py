@@ -13,6 +13,8 @@ from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.broadcasts import BroadcastDone, BroadcastQueue, retransmit_limit
 from gossipd.core.swim.memberlist import Memberlist
 
+QUERY_SPREAD_MIN_S = 5.0  # A query with a shorter timeout is still gossiped for this long, so that it reaches everyone.
+
 
 class Queues:
     """Queues Serf's broadcasts, and limits the depth of the queues.
@@ -71,6 +73,10 @@ class Queues:
         """Pass on a message with the Lamport time `ltime` that was received from `source`. It must fit a packet."""
         clock.note_broadcast(ltime)
         self._enqueue(clock, message, now, source)
+
+    def limit_query(self, message: bytes, timeout_ns: int, now: float) -> None:
+        """Stop gossiping a queued query after its timeout. Its copies would otherwise wait for a member to return."""
+        self._query.set_expiry(message, now + max(timeout_ns / 1e9, QUERY_SPREAD_MIN_S))
 
     def note_duplicate(self, message: bytes, source: Address) -> bool:
         """Return True if this message is queued already, and note that `source` needs no copy of it."""

@@ -93,7 +93,6 @@ class NameServer:
         or for the member list deserve an answer.
         """
         clock = self._engine.clock
-        self._udp.last_age_s()  # This makes the kernel record the arrival times.
         while True:
             await self._udp.wait()
             await self._zones.wait_until_settled()

@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import Any
 
 import trio
@@ -107,6 +108,8 @@ class UdpPort:
         self._sendto = sock.sendto
         self.address: Address = from_sockaddr(sock.getsockname())
         self.has_errors = False  # This is True if the error queue may have entries for `refusals` to read.
+        self._emptied_at = -inf  # No datagram was waiting at this monotonic time.
+        self.last_age_s()  # The kernel records arrival times only after the first request for one.
 
     def move(self, address: Address, store: SocketStore | None = None) -> None:
         """Replace the socket with one bound to `address`. On failure, keep the old one and raise GossipdError."""
@@ -127,12 +130,14 @@ class UdpPort:
         """
         recvfrom = self._recvfrom
         v6 = self._v6
+        started_at = time.monotonic()
         for count in range(BATCH_MAX):
             try:
                 data, source = recvfrom(DATAGRAM_BYTES_MAX)
             except BlockingIOError:
                 if count == 0:
                     self.has_errors = True  # The socket was readable without a datagram, so an error is queued.
+                self._emptied_at = started_at
                 return count
             except OSError as error:
                 self._note_error(error)
@@ -145,13 +150,13 @@ class UdpPort:
     def last_age_s(self) -> float:
         """Return how long ago the datagram that was read last arrived, or 0 if that is unknown.
 
-        The kernel records arrival times only after the first call.
+        The kernel records wall time, which may jump. The time since the socket was last empty limits that error.
         """
         try:
             seconds, microseconds = _TIMEVAL.unpack(fcntl.ioctl(self._sock, _SIOCGSTAMP, bytes(_TIMEVAL.size)))
         except OSError:
             return 0.0
-        return time.time() - float(seconds + microseconds / 1e6)
+        return min(time.time() - float(seconds + microseconds / 1e6), time.monotonic() - self._emptied_at)
 
     def send(self, data: bytes, to: Address) -> str:
         """Send a datagram without blocking. Return "" on success. Otherwise count the failure and return its name.

@@ -9,7 +9,7 @@ from math import inf
 from random import Random
 
 from gossipd.core.addresses import Address
-from gossipd.core.effects import DEBUG, Effect, Emit, Notice
+from gossipd.core.effects import DEBUG, INFO, Effect, Emit, Notice
 from gossipd.core.events import QueryEvent
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import DedupBuffer, LamportClock
@@ -48,6 +48,12 @@ FILTER_STEPS_PER_S = 25_000.0
 FILTER_STEPS_BURST = 125_000.0
 
 TRANSIT_MAX_S = 1.0  # The longest time for which a packet is assumed to travel.
+USUAL_WAIT_S = 0.1  # A query may wait this long to be read even if its timeout is shorter, as on any busy node.
+
+
+def just_arrived() -> float:
+    """Return 0, the waiting time of a message whose time of arrival is not known."""
+    return 0.0
 
 
 def report_token(query: QueryMessage) -> bytes:
@@ -141,11 +147,16 @@ class Responder:
         self._young_until = now + COPY_MAX_S
         self._synced_at = now
 
-    def receive(self, query: QueryMessage, now: float, out: list[Effect]) -> bool:
+    def receive(
+        self, query: QueryMessage, now: float, out: list[Effect], waited_s: Callable[[], float] = just_arrived
+    ) -> bool:
         """Handle a query if it is new and this node passes its filters. Return True if it must be rebroadcast.
 
         A new query is rebroadcast whatever its filters say, unless it has NO_BROADCAST_FLAG. With that flag, a query
         that this node has answered is a request to repeat the answers (see repeats.py).
+
+        A query that has `waited_s` on this machine for longer than its timeout has ended. It only counts as seen, so
+        that a duplicate which arrived later does not run either.
         """
         if query.flags & NO_BROADCAST_FLAG:
             reminded = reminded_id(query)
@@ -156,6 +167,11 @@ class Responder:
             if self._may_precede_start(query, now):
                 return False
         if not self.recent.add(self._config.query_buffer, query.ltime, query.id):
+            return False
+        if (wait_s := waited_s()) > max(query.timeout_ns / 1e9, USUAL_WAIT_S):
+            out.append(
+                Notice(INFO, f"query ignored: it ended before it was read name={query.name!r} waited_s={wait_s:.1f}")
+            )
             return False
         if self._passes_filters(query, now, out):
             self._snapshot.record_query_time(query.ltime)

@@ -142,3 +142,11 @@ def test_the_overhead_of_each_broadcast_counts_towards_the_budget_of_a_burst() -
     for message in (b"aa", b"bb", b"cc"):
         queue.add(message, 0.0)
     assert [entry.message for entry in queue.take_eager(0.0, 11, overhead=2)] == [b"aa", b"bb"]
+
+
+def test_an_expired_broadcast_gets_no_eager_copies():
+    queue = BroadcastQueue(lambda: 4, (0.0,))
+    for message, expires_at in (b"old", 1.0), (b"new", 2.0):
+        queue.add(message, 0.0)
+        queue.set_expiry(message, expires_at)
+    assert [entry.message for entry in queue.take_eager(2.0, 100)] == [b"new"] and not len(queue)

@@ -166,6 +166,9 @@ class SendSocket:
 
     recvmsg = sendto
 
+    def fileno(self) -> int:
+        return 1 << 30  # No such descriptor is open.
+
     def setblocking(self, flag: bool) -> None:
         assert not flag
 
@@ -385,10 +388,9 @@ async def test_tasks_that_wait_on_the_sockets_continue_after_a_move():
 @in_real_time
 async def test_the_age_of_a_datagram_counts_from_its_arrival():
     udp, tcp = bind_gossip(LOOPBACK)
-    assert udp.last_age_s() == 0.0
 
     def counts_from_arrival() -> bool:
-        """The kernel begins to record the times a moment after the first call."""
+        """The kernel begins to record the times a moment after the port is opened."""
         before = time.time()
         udp.send(b"x", udp.address)
         sent_at = time.time()
@@ -396,6 +398,11 @@ async def test_the_age_of_a_datagram_counts_from_its_arrival():
         return time.time() - sent_at <= udp.last_age_s() <= time.time() - before
 
     await until(counts_from_arrival)
+    before = time.monotonic()
+    udp.drain(lambda data, source: None)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time", lambda: 1e10)  # The wall clock jumps.
+        assert udp.last_age_s() <= time.monotonic() - before
     udp.close()
     tcp.close()
 

@@ -28,10 +28,11 @@ from gossipd.core.serf.messages import (
 )
 from gossipd.core.serf.queries import responder
 from gossipd.core.serf.queries.filters import encode_filters
+from gossipd.core.serf.queues import QUERY_SPREAD_MIN_S
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.wire.codec import unpack_map
 from gossipd.errors import CommandError, WireError
-from tests.support.serf import SerfBench, replay
+from tests.support.serf import SOURCE, SerfBench, replay
 from tests.unit.core.serf.vectors import load
 
 ROBUSTNESS = {case["name"]: bytes.fromhex(case["hex"]) for case in load("robustness.json")["cases"]}
@@ -804,3 +805,31 @@ def test_a_member_that_is_leaving_is_not_asked_to_relay():
     bench.receive_message(encode_leave(LeaveIntent(5, "cal")))
     bench.receive_message(query_of(bench, "bea", relay_factor=2, flags=ACK_FLAG))
     assert [to[0] for to, _ in bench.take_datagrams()] == ["127.0.47.2", "127.0.47.2"]
+
+
+@pytest.mark.parametrize("fields", [{}, {"name": "_serf_ping"}, {"flags": ACK_FLAG | NO_BROADCAST_FLAG}])
+@pytest.mark.parametrize(
+    ("timeout_s", "waited_s", "runs"),
+    [(2, 2, True), (2, 2.01, False), (0, responder.USUAL_WAIT_S, True), (0, responder.USUAL_WAIT_S + 0.01, False)],
+)
+def test_a_query_that_has_waited_for_longer_than_its_timeout_has_no_effect(fields, timeout_s, waited_s, runs):
+    bench = with_peers("a")
+    query = query_of(bench, "a", timeout_ns=timeout_s * 10**9, **{"flags": ACK_FLAG} | fields)
+    bench.serf.on_user_message(query, SOURCE, bench.now, bench.out, waited_s=lambda: waited_s)
+    bench.receive_message(query)  # This duplicate has not waited.
+    assert bool(bench.events() or bench.take_datagrams() or bench.drain_broadcasts()) == runs
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+@pytest.mark.parametrize(
+    ("timeout_s", "later_s", "count"),
+    [(9, 9, 1), (9, 9.1, 0), (1, QUERY_SPREAD_MIN_S, 1), (1, QUERY_SPREAD_MIN_S + 0.1, 0)],
+)
+def test_a_query_that_has_ended_is_not_gossiped_any_longer(is_own, timeout_s, later_s, count):
+    bench = with_peers("a")
+    if is_own:
+        bench.run_command(StartQuery("load", timeout_s=timeout_s))
+    else:
+        bench.receive_message(query_of(bench, "a", timeout_ns=timeout_s * 10**9))
+    bench.now += later_s
+    assert len(bench.drain_broadcasts()) == count
