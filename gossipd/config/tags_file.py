@@ -7,9 +7,17 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from gossipd.config.schema import Config, ExplicitValue
-from gossipd.config.source import MissingFile, SideFileSource, read_json
+from gossipd.config.source import MissingFile, SideFileSource, read_json, read_text
 from gossipd.config.value_types import non_string_suffix
 from gossipd.errors import ConfigError
+
+
+class BlankTagsFile(ConfigError):
+    """The tags file is empty, as after `touch`, or has only white space and NULs, as after a power cut."""
+
+    def __init__(self, path: str, has_nuls: bool) -> None:
+        super().__init__(f"{path}: is empty")
+        self.has_nuls = has_nuls
 
 
 def restore_tags(config: Config) -> Config:
@@ -31,6 +39,11 @@ def read_tags(path: str) -> dict[str, str] | None:
         tags = read_json(path)
     except MissingFile:
         return None
+    except ConfigError:
+        text = read_text(path).strip()
+        if not text.strip("\0"):
+            raise BlankTagsFile(path, has_nuls=bool(text)) from None
+        raise
     if not isinstance(tags, dict | None):
         raise ConfigError(f"{path}: expected an object of strings")
     # Serf reads null as an empty value, both for the whole file and for a single tag.

@@ -115,6 +115,7 @@ class InvitationCommands:
         """
         return (
             self._engine.node.knows_others
+            or self._engine.node.has_damaged_snapshot
             or bool(self._settings.config.discovery.cluster)
             or bool(self._seeds.other_nodes())
         )

@@ -39,6 +39,8 @@ class ViewReadiness:
     def not_ready_reason(self) -> str:
         """Return what must happen before the list is ready, as a clause that follows "until", or "" if it is ready."""
         node = self._engine.node
+        if node.has_damaged_snapshot:
+            return "this node has rejoined, because its snapshot is damaged"
         if not self._was_complete:
             if self._first_member_at == inf and self.may_have_cluster():
                 return "another member is found"

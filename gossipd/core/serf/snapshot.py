@@ -54,6 +54,7 @@ _TAGS = b"# tags: "
 _STOPPED = b"# stopped: "
 _CLUSTER = b"# cluster: "
 _INVITED = b"# invited"
+_LOST_DATA = bytes(8)  # A power cut leaves NULs, which may begin in the middle of a line.
 _SKIPPED = (b"coordinate: ", b"#")  # Other lines that start like this are ignored without a warning.
 
 
@@ -74,6 +75,7 @@ class RestoredState:
     ends_in_newline: bool = True  # If False, the last line was incomplete and was ignored.
     node: str | None = None  # The owner's name. Snapshots of Serf and of earlier gossipd versions have none.
     stopped: dict[str, bytes] = field(default_factory=dict)  # Metadata of members that stopped for a while.
+    is_damaged: bool = False  # If True, the file may have listed further members.
 
     def with_plausible_clocks(self) -> RestoredState:
         """Return a shallow copy in which each clock that no cluster can have reached is reset to 0."""
@@ -154,12 +156,15 @@ class SnapshotParser:
         self._failed: dict[bytes, bytes] = {}
         self._tags: dict[bytes, bytes] = {}
         self._stopped: dict[bytes, bytes] = {}
+        self._has_clock = False
         self._partial_line = b""
         self._skipping_line = False  # True while the rest of an overlong line is discarded.
         self._skipped_members = 0  # The number of lines that were ignored because of `members_max`.
 
     def feed(self, chunk: bytes) -> None:
         """Parse the next chunk of the file. A chunk may end in the middle of a line."""
+        if _LOST_DATA in chunk:
+            self._restored.is_damaged = True
         if self._skipping_line:
             _, newline, chunk = chunk.partition(b"\n")
             self._skipping_line = not newline
@@ -167,7 +172,7 @@ class SnapshotParser:
         for line in lines:
             self._parse_line(line)
         if len(self._partial_line) > LINE_BYTES_MAX:
-            self._restored.warn(f"snapshot line too long: {self._partial_line[:100]!r}")
+            self._note_damage("snapshot line too long", self._partial_line)
             self._partial_line = b""
             self._skipping_line = True
 
@@ -181,6 +186,9 @@ class SnapshotParser:
         restored.tags = self._decode_metadata(self._tags)
         restored.stopped = self._decode_metadata(self._stopped)
         restored.ends_in_newline = not self._partial_line and not self._skipping_line
+        # gossipd begins the file with the node's name, and ends it with the clock.
+        if not restored.ends_in_newline or (restored.node is not None and not self._has_clock):
+            restored.is_damaged = True
         return restored
 
     def _decode_metadata(self, hex_by_name: dict[bytes, bytes]) -> dict[str, bytes]:
@@ -203,6 +211,7 @@ class SnapshotParser:
             self._failed.pop(name, None)
         elif line.startswith(_CLOCK):
             restored.clock = self._parse_clock(line, _CLOCK, restored.clock)
+            self._has_clock = True
         elif line.startswith(_EVENT_CLOCK):
             restored.event_clock = self._parse_clock(line, _EVENT_CLOCK, restored.event_clock)
         elif line.startswith(_QUERY_CLOCK):
@@ -222,15 +231,19 @@ class SnapshotParser:
         elif line == _LEAVE:
             self._apply_leave()
         elif not line.startswith(_SKIPPED):
-            restored.warn(f"unrecognized snapshot line: {line[:100]!r}")
+            self._note_damage("unrecognized snapshot line", line)
+
+    def _note_damage(self, description: str, line: bytes) -> None:
+        self._restored.is_damaged = True
+        self._restored.warn(f"{description}: {line[:100]!r}")
 
     def _parse_member(self, line: bytes, keyword: bytes, into: dict[bytes, bytes], out_of: dict[bytes, bytes]) -> None:
         """Parse a line with a name and an address. Store the member in `into`, and remove it from `out_of`."""
         name, space, address = line[len(keyword) :].rpartition(b" ")
         if not space:
-            self._restored.warn(f"snapshot line without address: {line[:100]!r}")
+            self._note_damage("snapshot line without address", line)
         elif len(line) > LINE_BYTES_MAX:
-            self._restored.warn(f"snapshot line too long: {line[:100]!r}")
+            self._note_damage("snapshot line too long", line)
         elif name in into:
             into[name] = address
         elif out_of.pop(name, None) is not None or len(into) + len(out_of) < self._members_max:
@@ -249,7 +262,7 @@ class SnapshotParser:
         digits = line.removeprefix(keyword)
         if digits.isdigit() and len(digits) <= LTIME_DIGITS_MAX and int(digits) < 1 << LTIME_BITS:
             return int(digits)
-        self._restored.warn(f"snapshot line without number: {line[:100]!r}")
+        self._note_damage("snapshot line without number", line)
         return previous
 
     def _apply_leave(self) -> None:
@@ -290,10 +303,12 @@ class Snapshot:
     """The current content of the snapshot file, which is always written as a whole.
 
     `version` increases with every change. `urgent_version` is the latest version that changed more than a Lamport time.
+    `is_damaged` is True from a start with a damaged file until the node has a peer's list or leaves for good.
     """
 
     def __init__(self, restored: RestoredState, cluster: str = "") -> None:
         self.version = self.urgent_version = 1
+        self.is_damaged = restored.is_damaged
         self._alive = dict(restored.alive)
         self._failed = dict(restored.failed)
         self._tags = dict(restored.tags)
@@ -396,6 +411,8 @@ class Snapshot:
         """Freeze the list of members because this node leaves. Unless it `returns`, the file gets a "leave" line."""
         self._leaving = True
         self._left_for_good = not returns
+        if self._left_for_good:
+            self.is_damaged = False
         self._mark_urgent_change()
 
     def serializer(self) -> Callable[[], bytes]:

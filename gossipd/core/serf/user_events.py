@@ -112,6 +112,8 @@ class UserEvents:
         if self._resuming:
             ignore_old = False
             self._resuming = False
+        elif self._snapshot.is_damaged:  # The record of the events that have run is lost.
+            ignore_old = True
         plausible = state.event_ltime <= self._clock.time
         if plausible and (ignore_old or self._inherited is not None):
             self.recent.minimum = max(self.recent.minimum, state.event_ltime)

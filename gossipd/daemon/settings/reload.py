@@ -225,6 +225,8 @@ class Reloader:
             raise ConfigError("cannot read the settings files: an earlier reload is still waiting for them")
         try:
             config = self._read()
+            if config.has_blank_tags_file and self._settings.config.serf_config().tags:
+                raise ConfigError(f"{config.node.tags_file}: is empty; to remove all tags, write {{}} into it")
             return config, resolve_permissions(config)
         finally:
             self._reading.release()

@@ -34,6 +34,11 @@ CRASH_LOOP = Fault(
 log = logging.getLogger("gossipd.state")
 
 
+def has_crashed(snapshot_path: str) -> bool:
+    """Return True if the previous daemon with this snapshot has ended unexpectedly. Call this before it is recorded."""
+    return os.path.exists(snapshot_path + SUFFIX)
+
+
 class CrashRecord:
     """The file that tells the next daemon how this one has ended. Errors are ignored; the snapshot reports them."""
 

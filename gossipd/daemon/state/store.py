@@ -14,7 +14,7 @@ import json
 import logging
 import os
 import threading
-from collections.abc import Callable, Collection, Mapping, Sequence, Sized
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Sized
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -27,14 +27,16 @@ from gossipd.config.fingerprint import fingerprint
 from gossipd.config.keyring import keyring_text, read_keyring
 from gossipd.config.schema import Config
 from gossipd.config.source import MissingFile, read_json
-from gossipd.config.tags_file import read_tags, tags_text
+from gossipd.config.tags_file import BlankTagsFile, read_tags, tags_text
 from gossipd.core.effects import Effect
 from gossipd.core.serf.change_queue import OnSaved, save_nothing
 from gossipd.core.serf.local_node import SaveTags
 from gossipd.core.serf.queries.keys import SaveKeys
 from gossipd.core.serf.tags import require_room
 from gossipd.daemon.engine import Engine
+from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.state.files import replace_file, state_file, try_replacing
+from gossipd.daemon.state.tags_recovery import EarlierRun, is_drained, recover_tags
 from gossipd.daemon.state.write_faults import VERIFY_S, removal_fault, write_fault, writing
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks
@@ -110,6 +112,7 @@ class ChangeWriter(Generic[T]):
         self._error: OSError | None = None  # This is why the last write failed.
         self._unwritten: bytes | None = None  # The daemon started with this content, but could not write it.
         self._has_existed = False
+        self.changed = trio.Event()  # This is set and replaced whenever a change has been written and applied.
         self._next_verification = 0.0
         self._idle = trio.CancelScope()  # `run` waits for a change in this scope.
         # One slot is enough, because the core waits for each write to finish before it requests the next.
@@ -165,6 +168,9 @@ class ChangeWriter(Generic[T]):
         with engine.guard:
             failure = await self._try_to_write(content)
         engine.run_in_core(partial(on_saved, failure))
+        if not failure:
+            self.changed.set()
+            self.changed = trio.Event()
 
     async def _retry(self) -> None:
         """Find out whether the file can be written again. A change that was rejected is not repeated."""
@@ -240,6 +246,9 @@ class StateStore:
         self.save_keys: SaveKeys = self._keyring_writer.save if keyring_path else save_nothing
         self.save_tags: SaveTags = self._tags_writer.save if tags_path else save_nothing
 
+        self._tags_fault: Fault | None = None  # The tags file was damaged at the start.
+
+        self.has_run = os.path.exists(self._applied_path)  # Every start leaves the record behind.
         self._applied_on_disk = self._read_applied()
         self._applied = self._applied_on_disk or applied_settings(config, AppliedSettings())
         self._applied_error: OSError | None = None  # This is why the last write of the record failed.
@@ -254,16 +263,29 @@ class StateStore:
             tasks.start_loop(writer.run, engine)
             engine.faults.add_poll(writer.verify_if_due)
 
+    async def back_up_tags(self, engine: Engine, save_snapshot: Callable[[], Awaitable[None]]) -> None:
+        """Save the snapshot after each change of the tags, and report a damaged tags file until its drain has ended."""
+        fault = self._tags_fault
+        if fault:
+            engine.faults.report(fault, fault)
+        changed = self._tags_writer.changed
+        while True:
+            await changed.wait()
+            changed = self._tags_writer.changed
+            if fault and not is_drained(engine.tags):
+                engine.faults.clear(fault)
+            await save_snapshot()
+
     # --- restoring keys and tags ---
 
-    def restore(self) -> tuple[tuple[bytes, ...], Mapping[str, str]]:
+    def restore(self, earlier: EarlierRun | None = None) -> tuple[tuple[bytes, ...], Mapping[str, str]]:
         """Return the keys (primary first) and the tags to start with, and record the settings as applied.
 
         Raises ConfigError if the keyring cannot be read, because this node would be cut off without its key, or if the
-        stored tags leave no room for the services.
+        stored tags leave no room for the services. `earlier` is None for a node without a snapshot.
         """
         keys = self._restore_keys()
-        tags = self._restore_tags()
+        tags = self._restore_tags(earlier)
         self.record_applied(self._config)
         return keys, tags
 
@@ -306,7 +328,7 @@ class StateStore:
             return b""
         return key
 
-    def _restore_tags(self) -> Mapping[str, str]:
+    def _restore_tags(self, earlier: EarlierRun | None) -> Mapping[str, str]:
         """Return the stored tags, updated with the changes to the settings since they were last applied.
 
         If no tags are stored, or the result exceeds the size limit, return the configured tags instead. A node with
@@ -315,34 +337,48 @@ class StateStore:
         """
         serf_config = self._config.serf_config()
         managed = self._config.managed_tags()
-        if self._config.node.tags_file:
-            stored, applied = dict(serf_config.tags), serf_config.tags
-        elif self._tags_path and (saved := self._read_tags()) is not None:
-            stored, applied = saved, self._applied.tags
-        else:
+        path = self._config.node.tags_file or self._tags_path
+        applied = serf_config.tags if self._config.node.tags_file else self._applied.tags
+        is_invalid = False
+        try:
+            stored = self._read_tags(path)
+        except ConfigError as error:
+            is_invalid = True
+            stored = self._recover_tags(path, error, earlier)
+        if stored is None:
             return serf_config.tags
         changed, deleted = tag_changes(applied, serf_config.tags)
         tags = {name: value for name, value in stored.items() if name not in deleted and name not in managed} | changed
         try:
             require_room(tags, managed, serf_config.protocol)
         except CommandError as error:
-            if managed:
+            if managed or is_drained(tags):
                 raise ConfigError(
-                    f"{self._tags_path}: {error.full}; remove a tag from this file, or a service from the settings"
+                    f"{path}: {error.full}; remove a tag from this file, or a service from the settings"
                 ) from None
             log.warning("dropped the tags set by clients: together with the configured tags they exceed the size limit")
             tags = dict(serf_config.tags)
-        if tags != stored:
+        if (tags != stored or is_invalid) and not self._tags_fault:
             self._tags_writer.write_at_start(tags)
         return tags
 
-    def _read_tags(self) -> dict[str, str] | None:
-        """Return the tags in the state directory, or None if their file is missing or damaged. Damage is logged."""
-        try:
-            return read_tags(self._tags_path)
-        except ConfigError as error:
-            log.warning("%s: tags set by clients are lost", error)
-            return None
+    def _read_tags(self, path: str) -> dict[str, str] | None:
+        """Return the stored tags, or None if there are none. Raises ConfigError if their file is invalid."""
+        if self._config.node.tags_file and not self._config.has_blank_tags_file:
+            return dict(self._config.serf_config().tags)
+        return read_tags(path) if path else None
+
+    def _recover_tags(self, path: str, error: ConfigError, earlier: EarlierRun | None) -> dict[str, str]:
+        """Return the tags for a file that is invalid. Raises ConfigError if nothing shows whether it is new."""
+        if earlier is None and not self._applied_path:
+            raise ConfigError(f"{error}; for no tags, write {{}} into it")
+        has_run, copy = earlier or EarlierRun()
+        if isinstance(error, BlankTagsFile) and not (error.has_nuls or has_run or self.has_run):
+            return dict(self._config.serf_config().tags)
+        tags, self._tags_fault = recover_tags(self._config, path, copy, isinstance(error, BlankTagsFile))
+        outcome = "tags set by clients are lost" if copy is None else "using the tags in the snapshot"
+        log.warning("%s: %s", error, outcome)
+        return tags
 
     # --- the record of the applied settings ---
 

@@ -30,6 +30,17 @@ def removal_fault(path: str) -> Fault:
     return Fault(TroubleCause.DISK, reason, advise("restore the file; every member has the same keyring"))
 
 
+def damaged_snapshot_fault(path: str) -> Fault:
+    """Return the fault of a node that has started with a damaged snapshot, and has not rejoined yet."""
+    advice = advise(
+        "wait for a member to find it, or run:",
+        command("gossipctl join ADDRESS"),
+        "if it is meant to be alone, run:",
+        command(f"rm {quote(path)}; systemctl restart gossipd"),
+    )
+    return Fault(TroubleCause.DISK, f"{path} is damaged, so this node may have forgotten its cluster", advice)
+
+
 def writing(faults: Faults, path: str) -> AbstractContextManager[None]:
     """Return a context manager for a write of `path`, which is a fault if it hangs."""
     advice = advise("check the disk or the file server; run:", command("journalctl -ek"))

@@ -91,7 +91,7 @@ def announcements(tags: Mapping[str, str]) -> Iterator[Announcement]:
         port, state, reason, *_ = (*value.split(":"), "", "")
         if not (port.isascii() and port.isdecimal() and 0 < int(port) <= PORT_MAX):
             continue
-        if state == ServiceState.DRAINED or _has_drain(tags, name):
+        if state == ServiceState.DRAINED or has_drain(tags, name):
             yield Announcement(name, int(port), ServiceState.DRAINED, "")
         elif state:
             printable = "".join(char if char.isprintable() else "?" for char in reason[:REASON_LENGTH_MAX])
@@ -100,7 +100,7 @@ def announcements(tags: Mapping[str, str]) -> Iterator[Announcement]:
             yield Announcement(name, int(port), ServiceState.UP, "")
 
 
-def _has_drain(tags: Mapping[str, str], service: str) -> bool:
+def has_drain(tags: Mapping[str, str], service: str) -> bool:
     """Return True if the tags drain this service, or all of the member's services."""
     return YES in (tags.get(DRAIN_ALL), tags.get(DRAIN_PREFIX + service))
 
@@ -119,7 +119,7 @@ def published_tags(tags: Mapping[str, str], managed: Mapping[str, str]) -> dict[
     """Return the tags that members see: those of the user, then the daemon's `managed` ones, with drains applied."""
     published = {**tags, **managed}
     for service, port, _, _ in list(announcements(published)):
-        if _has_drain(tags, service):
+        if has_drain(tags, service):
             published[SERVICE_PREFIX + service] = f"{port}:{ServiceState.DRAINED}"
     return published
 

@@ -12,6 +12,8 @@ TOO_FEW = "half of the members are back"
 class Cluster:
     """Replaces the engine and its node. The attributes count the other members."""
 
+    has_damaged_snapshot = False
+
     def __init__(self, in_snapshot=0, failed=0, may_have_cluster=True):
         self.node = self
         self.now = 100.0

@@ -1,0 +1,76 @@
+"""Decides with which tags a node starts if its tags file is damaged, because the file may have held a drain.
+
+The snapshot has a copy of the node's tags. Without that copy, nothing shows that the services may get traffic, so they
+are drained. While that needs the administrator's attention, the damaged file stays, and the next start finds it again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from gossipd.config.schema import Config
+from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.serf.tags import decode_tags
+from gossipd.daemon.health.faults import Fault
+from gossipd.model.advice import advise, command
+from gossipd.model.services.tags import (
+    DRAIN_ALL,
+    SERVICE_PREFIX,
+    YES,
+    ServiceState,
+    announcements,
+    has_drain,
+    service_value,
+)
+from gossipd.model.troubles import TroubleCause
+
+
+class EarlierRun(NamedTuple):
+    """What the snapshot says about the node's previous run."""
+
+    has_happened: bool = False
+    tags: Mapping[str, str] | None = None  # The node published these last. None means that they are unknown.
+
+    @classmethod
+    def of(cls, restored: RestoredState, name: str) -> EarlierRun:
+        meta = restored.tags.get(name)
+        # A line with damage of its own yields no tags.
+        tags = decode_tags(meta) if meta else None
+        return cls(restored.is_damaged or restored.node is not None, (tags or None) if restored.is_damaged else tags)
+
+
+def is_drained(tags: Mapping[str, str]) -> bool:
+    """Return True if the tags announce a service, and drain it."""
+    return any(service.state is ServiceState.DRAINED for service in announcements(tags))
+
+
+def recover_tags(
+    config: Config, path: str, copy: Mapping[str, str] | None, is_blank: bool
+) -> tuple[dict[str, str], Fault | None]:
+    """Return the tags that replace those of the damaged file at `path`, and its fault unless it can just be rewritten.
+
+    `copy` has the tags from the snapshot. A file that `is_blank` has no text that the administrator might want to keep.
+    """
+    configured = config.serf_config().tags
+    managed = config.managed_tags()
+    if copy is not None:
+        tags = dict(copy)
+        # A drain changes the published value of a service's tag, which must not outlast the drain.
+        for service, port, state, _ in announcements(copy):
+            if state is ServiceState.DRAINED and has_drain(copy, service):
+                tags[SERVICE_PREFIX + service] = service_value(port, "")
+        outcome = "the tags were restored from the snapshot"
+    else:
+        tags = dict(configured)
+        if any(announcements(tags | managed)):
+            tags[DRAIN_ALL] = YES
+        outcome = "the tags that clients had set are lost"
+    if is_drained(tags | managed):
+        outcome += ", and services stay drained"
+        advice = advise("if the tags are right and this machine should get traffic, run:", command("gossipctl undrain"))
+    elif copy is not None and is_blank:
+        return tags, None
+    else:
+        advice = advise("any change of a tag rewrites the file; to see them, run:", command("gossipctl tags list"))
+    return tags, Fault(TroubleCause.DISK, f"{path} was damaged: {outcome}", advice)
