@@ -37,6 +37,7 @@ class TroubleCause(StrEnum):
     HANDLER = "handler"
     ISOLATED = "isolated"
     KEY = "key"
+    LEFT_OUT = "left out"
     LOSS = "loss"
     MISSING = "missing"
     NAME = "name"
@@ -82,6 +83,8 @@ class CauseTraits(NamedTuple):
     """Nothing shows that the members still run."""
     is_logged: bool = True
     """The daemon logs the start and the end of the trouble. Most others are logged already, as member events."""
+    is_shared: bool = True
+    """The other members show this fault too. Versions that do not know a cause would not take it for harmless."""
     common_reason: str = ""
     """A reason that is true of all members with this cause, whose own reasons differ in details such as an address.
     "{service}" stands for the name of their service. Without one, only troubles with equal reasons are alike."""
@@ -108,6 +111,7 @@ CAUSES: dict[str, CauseTraits] = {
     TroubleCause.HANDLER: CauseTraits(),
     TroubleCause.ISOLATED: CauseTraits(cuts_off=True, prevents_joining=True, is_logged=False),
     TroubleCause.KEY: CauseTraits(prevents_joining=True),
+    TroubleCause.LEFT_OUT: CauseTraits(is_harmless=True, is_shared=False),
     TroubleCause.LOSS: CauseTraits(common_reason="packets are lost"),
     TroubleCause.MISSING: CauseTraits(may_be_gone=True),
     TroubleCause.NAME: CauseTraits(common_reason="other machines use the same names"),

@@ -14,7 +14,7 @@ import os
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from errno import EBUSY
+from errno import EACCES, EBUSY, EPERM, EROFS
 from fcntl import LOCK_EX, LOCK_NB, flock
 from hashlib import sha256
 from io import FileIO
@@ -31,13 +31,19 @@ class Rejected(ClientError):
     """The file cannot be updated with this text, because the template, the check or the file system rejects it."""
 
 
+class CheckFailed(Rejected):
+    """The check command has run and failed."""
+
+
 @contextmanager
 def lock_directory(directory: str, warn: Callable[[str], None]) -> Iterator[None]:
-    """Hold an exclusive lock on `directory`, waiting for other runs. Raises Rejected if it does not exist."""
+    """Hold an exclusive lock on `directory`, waiting for other runs. Raises Rejected if it cannot be opened."""
     try:
         descriptor = os.open(directory, os.O_RDONLY)
     except FileNotFoundError:
         raise Rejected(f"there is no directory {directory}") from None
+    except PermissionError:
+        raise Rejected(f"this user may not read the directory {directory}, where render keeps its copies") from None
     try:
         try:
             flock(descriptor, LOCK_EX | LOCK_NB)
@@ -59,10 +65,18 @@ class ManagedFile:
 
     `check` and `reload` are commands for /bin/sh, or "" for none. In `check`, {} stands for a file with the new text.
     Without {}, the command can read only the real file, so the text is installed there for the check. `warn` gets
-    the sentences that the user should see although nothing has failed.
+    the sentences that the user should see although nothing has failed. If another program has changed the file,
+    `merge(text, present)` returns what to write instead of `text`.
     """
 
-    def __init__(self, path: str, check: str, reload: str, warn: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        path: str,
+        check: str,
+        reload: str,
+        warn: Callable[[str], None],
+        merge: Callable[[bytes, bytes], bytes] | None = None,
+    ) -> None:
         """Read the file and the state of earlier runs. Raises Rejected or OSError."""
         if os.path.exists(path) and not os.path.isfile(path):
             raise Rejected("it is not a regular file")
@@ -70,12 +84,15 @@ class ManagedFile:
         self._check_command = check
         self._reload_command = reload
         self._warn = warn
+        self._merge = merge
         self._new_path = hidden_sibling(path, "new")
         self._old_path = hidden_sibling(path, "old")
         self._original_path = hidden_sibling(path, "orig")
-        self._before = read_if_exists(path)  # None if the file does not exist yet
+        self.before = read_if_exists(path)  # None if the file does not exist yet
+        self._expected = self.before  # the content of the file, unless another program has changed it
+        self._is_edited = False
         self._interrupted = os.path.exists(self._old_path)  # the previous run did not finish its check or reload
-        self._saves_original = bool(self._before) and not (
+        self._saves_original = bool(self.before) and not (
             os.path.exists(self._original_path) or CREATED_XATTR in FilePermissions.of(path).attributes
         )
         self._uncommitted = False  # the file may hold text that has to be rolled back
@@ -91,28 +108,28 @@ class ManagedFile:
             if self._interrupted:  # keep `.FILE.old` as a marker, because the earlier run's reload is still due
                 _create_file(self._old_path, read_if_exists(self._path) or b"", self._path)
 
-    def check(self, text: bytes) -> None:
-        """Run the check command on `text`, at most once for each text. Raises Rejected if it fails."""
+    def check(self, text: bytes, again: bool = False) -> None:
+        """Run the check command on `text`, unless its result is known and `again` is False. Raises CheckFailed."""
         # Unchanged text needs no check, unless another text was checked first: the check may now reject everything.
-        is_known_good = text == self._before and not self._interrupted and not self._check_statuses
+        is_known_good = text == self.before and not self._interrupted and not self._check_statuses
         if not self._check_command or is_known_good:
             return
         digest = sha256(text).digest()
-        if digest not in self._check_statuses:
+        if again or digest not in self._check_statuses:
             if "{}" in self._check_command:
                 _create_file(self._new_path, text, self._path)
             else:
                 self._install(text)
             self._check_statuses[digest] = _run_shell(self._check_command.replace("{}", quote(self._new_path)))
         if status := self._check_statuses[digest]:
-            raise Rejected(f"the --check command {_describe_exit(status)}")
+            raise CheckFailed(f"the --check command {_describe_exit(status)}")
 
     def update(self, text: bytes) -> bool:
         """Install `text` and run the reload command. Returns False if the file was already up to date.
 
         Raises ClientError or OSError on failure, and the file then has its previous content.
         """
-        if text == self._before and not self._interrupted:
+        if text == self.before and not self._interrupted:
             return False
         self._install(text)
         self._uncommitted = False  # if this run is interrupted from now on, the text stays and the next run reloads
@@ -133,17 +150,29 @@ class ManagedFile:
         """Put `text` into the real file, first saving the previous text and, if necessary, the original."""
         if not self._uncommitted:
             if not self._interrupted:
-                _create_file(self._old_path, self._before or b"", self._path)
+                _create_file(self._old_path, self.before or b"", self._path)
             self._uncommitted = True
             if self._saves_original and not self._interrupted:
-                _create_file(self._original_path, self._before or b"", self._path)
-        if text != read_if_exists(self._path):
+                _create_file(self._original_path, self.before or b"", self._path)
+        self._write(text)
+
+    def _write(self, text: bytes) -> None:
+        """Give the file the content `text`, merged with the changes of other programs."""
+        present = read_if_exists(self._path)
+        self._is_edited = self._is_edited or present != self._expected
+        if self._merge and self._is_edited:
+            text = self._merge(text, present or b"")
+        if text != present:
             _create_file(self._new_path, text, self._path)
             _replace(self._path, self._new_path, self._warn)
+        self._expected = text
 
     def _roll_back(self) -> None:
         """Restore the saved text, or remove the file if it did not exist, and delete the backup copies."""
-        if self._before is None:
+        self._is_edited = self._is_edited or self._interrupted or read_if_exists(self._path) != self._expected
+        if self._merge and self._is_edited:
+            self._write(read_if_exists(self._old_path) or b"")
+        elif self.before is None:
             _remove_if_exists(self._path)
         elif read_if_exists(self._old_path) != read_if_exists(self._path):
             _replace(self._path, self._old_path, self._warn)
@@ -161,29 +190,35 @@ def read_if_exists(path: str) -> bytes | None:
         return None
 
 
-def replace_state_file(path: str, text: bytes | None) -> None:
+def replace_state_file(path: str, text: bytes | None, mode: int = 0o644) -> None:
     """Atomically replace one of render's hidden files, or remove it if `text` is None. Raises OSError."""
     if text is None:
         _remove_if_exists(path)
-    elif text != read_if_exists(path):
-        _create_file(f"{path}.new", text, path)
+    elif not os.access(path, os.R_OK) or text != read_if_exists(path):
+        _create_file(f"{path}.new", text, path, mode)
         os.replace(f"{path}.new", path)
 
 
-def _create_file(path: str, text: bytes, like: str) -> None:
+def _create_file(path: str, text: bytes, like: str, mode: int = 0o644) -> None:
     """Create the file `path` with `text` and the permissions of the file `like`, and sync it to disk.
 
-    If this user may not set those permissions, the file stays private. If `like` does not exist, the file is readable
-    by all and marked with CREATED_XATTR. Raises Rejected or OSError.
+    If this user may not set those permissions, the file stays private. If `like` does not exist, the file gets `mode`
+    and is marked with CREATED_XATTR. Raises Rejected or OSError.
     """
     permissions = FilePermissions.of(like) if os.path.exists(like) else None
     _remove_if_exists(path)
     try:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if permissions else 0o644)
-    except PermissionError:
-        raise Rejected(
-            f"this user may not create files in {os.path.dirname(path)}, where render keeps its copies"
-        ) from None
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if permissions else mode)
+    except OSError as error:
+        if error.errno not in (EACCES, EPERM, EROFS):
+            raise
+        directory = os.path.dirname(path)
+        obstacle = (
+            f"the directory {directory} is read-only"
+            if error.errno == EROFS
+            else f"this user may not create files in the directory {directory}"
+        )
+        raise Rejected(f"{obstacle}, and render keeps its copies there") from None
     try:
         with open(descriptor, "wb") as file:
             file.write(text)
@@ -239,7 +274,7 @@ def _overwrite(file: FileIO, text: bytes) -> None:
 
 
 def _remove_if_exists(path: str) -> None:
-    with suppress(FileNotFoundError):
+    if os.path.lexists(path):  # on a read-only file system, even removing a missing file fails
         os.unlink(path)
 
 

@@ -1,222 +1,35 @@
-"""Jinja2 templates for `gossipctl render`, set up so that neither a typo nor a member can corrupt the file.
+"""Jinja2 templates for `gossipctl render`.
 
-Errors fall into two classes. An unknown variable or field is a TemplateBug, which stops the update. A missing tag, or a
-value that is not a plain word, depends on the members: it raises Rejected, and the caller tries again without the
-members at fault.
+Errors fall into two classes. A member's own value that is missing or unsafe raises BadValues, and the caller tries
+again without that member. Every other error is a TemplateBug, which stops the update.
 """
 
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Callable, Iterator
-from functools import wraps
+from collections.abc import Iterator
 from traceback import extract_tb
-from typing import Any, NamedTuple, NoReturn
+from typing import NamedTuple
 
 import jinja2
 from jinja2 import nodes
-from jinja2.visitor import NodeTransformer
 
-from gossipd.client.blocking import ClientError
+from gossipd.render.blame import blame_for_error, blame_for_unsafe
+from gossipd.render.environment import Environment, Fields, Missing, Record, TemplateBug, Trace
 from gossipd.render.managed_file import Rejected
-
-# Text that needs no quoting in any common configuration format.
-PLAIN_WORD = re.compile(r"[\w.:/@+,=~\[\]-]*", re.ASCII)
-
-# The filters and tests whose purpose is to handle undefined values. All others reject unknown names.
-UNDEFINED_AWARE = ("default", "d", "defined", "undefined")
 
 # The filters whose result consists of items of their input.
 ITEM_PRESERVING = ("sort", "reverse", "selectattr", "rejectattr", "unique", "list")
 
-# The position of the argument `case_sensitive` of `groupby`, counting the environment and the items.
-CASE_SENSITIVE_POSITION = 4
-
-NEEDS_SERVICE = "the field 'service' exists only with the option --service NAME of gossipctl render"
-
-# A member's JSON record, as docs/json.md describes it.
-Record = dict[str, Any]
+NEEDS_BLOCK = "'own_words' exists only with the option --block of gossipctl render"
 
 
-class TemplateBug(ClientError, jinja2.TemplateRuntimeError):
-    """An error in the template that leaving out members cannot fix."""
+class BadValues(Rejected):
+    """The template needs values that are missing or unsafe. `reasons` has a message for each member at fault."""
 
-
-class Fields(dict[str, Any]):
-    """A member's record, or a nested object in it. Its keys are fixed, so reading any other raises TemplateBug."""
-
-    def __init__(self, record: Record, member_name: str) -> None:
-        super().__init__(record)
-        for key, value in record.items():
-            if isinstance(value, dict):
-                self[key] = Tags(value, member_name) if key == "tags" else Fields(value, member_name)
-
-    def __missing__(self, key: str) -> NoReturn:
-        if key == "service" and "tags" in self:
-            raise TemplateBug(f"{NEEDS_SERVICE}; for a tag, write tags.service")
-        raise TemplateBug(f"there is no field {key!r}" + (f"; for a tag, write tags.{key}" if "tags" in self else ""))
-
-    def get(self, key: str, default: Any = None) -> Any:
-        """Return the field `key`. The default is ignored, so that it cannot hide a misspelled name."""
-        return self[key]
-
-
-class Tags(dict[str, str]):
-    """The tags of a member. A tag may have any name, including that of a `dict` method."""
-
-    def __init__(self, tags: dict[str, str], member_name: str) -> None:
-        super().__init__(tags)
-        self._member_name = member_name
-
-    def describe_missing(self, key: object) -> str:
-        """Return the error message for a template that uses the tag `key`, which this member lacks."""
-        return f'{self._member_name} has no tag "{key}"'
-
-
-class Missing(jinja2.Undefined):
-    """Jinja2's undefined value, adapted to tell missing tags from unknown names.
-
-    Printing it is always an error. Otherwise a missing tag is false, is empty, is not a number, and sorts like "". So
-    do other values that depend on the members, such as `loop.previtem`. An unknown name raises TemplateBug however it
-    is used.
-    """
-
-    __int__ = __float__ = None  # type: ignore[assignment]
-
-    def __init__(self, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, **options)
-        if isinstance(self._undefined_obj, Tags) and not self._undefined_hint:
-            self._undefined_hint = self._undefined_obj.describe_missing(self._undefined_name)
-        is_key = type(self._undefined_obj) is dict or isinstance(self._undefined_name, int)
-        if not (self._undefined_hint or is_key):
-            self._undefined_exception = TemplateBug
-
-    def validate(self) -> None:
-        """Raise TemplateBug if this value stands for an unknown name."""
-        if self._undefined_exception is TemplateBug:
-            self._fail_with_undefined_error()
-
-    def _as_empty_string(self) -> str:
-        """Return "", the value that a missing tag behaves like. Raises TemplateBug for an unknown name."""
-        self.validate()
-        return ""
-
-    def __str__(self) -> str:
-        self._fail_with_undefined_error()
-
-    def __len__(self) -> int:
-        return len(self._as_empty_string())
-
-    def __bool__(self) -> bool:
-        return bool(self._as_empty_string())
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._as_empty_string())
-
-    def __hash__(self) -> int:
-        return hash(self._as_empty_string())
-
-    def __eq__(self, other: object) -> bool:
-        _reject_unknown_names(self, other)
-        return isinstance(other, Missing)
-
-    def __lt__(self, other: Any) -> Any:
-        return self._as_empty_string() < other
-
-    def __gt__(self, other: Any) -> Any:
-        return self._as_empty_string() > other
-
-
-class Environment(jinja2.Environment):
-    """A Jinja2 environment that rejects unknown names everywhere, and prints only plain words."""
-
-    def __init__(self, directory: str) -> None:
-        super().__init__(
-            loader=Loader(directory, encoding="utf-8-sig"),
-            undefined=Missing,
-            finalize=_require_plain_word,
-            trim_blocks=True,
-            lstrip_blocks=True,
-            keep_trailing_newline=True,
-        )
-        self.filters["groupby"] = _case_sensitive(self.filters["groupby"])
-        tables: list[dict[str, Any]] = [self.filters, self.tests]
-        for table in tables:
-            table.update({name: _strict(call) for name, call in table.items() if name not in UNDEFINED_AWARE})
-        self.filters[_MethodCalls.FILTER] = _strict(super().getattr)
-
-    def getattr(self, obj: Any, attribute: str) -> Any:
-        return self._look_up(obj, attribute, super().getattr)
-
-    def getitem(self, obj: Any, argument: Any) -> Any:
-        return self._look_up(obj, argument, super().getitem)
-
-    def _look_up(self, obj: Any, key: Any, fallback: Callable[[Any, Any], Any]) -> Any:
-        """Evaluate `obj.key` or `obj[key]`. On Tags and Fields, both look up a key. Other objects use `fallback`."""
-        _reject_unknown_names(obj, key)
-        if isinstance(obj, Tags):
-            return obj[key] if key in obj else Missing(obj.describe_missing(key))
-        return obj[key] if isinstance(obj, Fields) else fallback(obj, key)
-
-    def compile(self, source: Any, name: Any = None, filename: Any = None, *more: Any, **options: Any) -> Any:
-        """Compile a template as Jinja2 does, after rewriting its method calls with `_MethodCalls`."""
-        tree = _MethodCalls().visit(self.parse(source, name, filename))
-        return super().compile(tree.set_environment(self), name, filename, *more, **options)
-
-
-class _MethodCalls(NodeTransformer):
-    """Rewrites method calls in a template, so that `m.tags.items()` calls the method while `m.tags.items` is a tag."""
-
-    FILTER = "_method"
-
-    def visit_Call(self, call: nodes.Call) -> nodes.Node:
-        self.generic_visit(call)
-        if isinstance(call.node, nodes.Getattr):
-            call.node = nodes.Filter(call.node.node, self.FILTER, [nodes.Const(call.node.attr)], [], None, None)
-            call.node.set_lineno(call.lineno)
-        return call
-
-
-def _reject_unknown_names(*values: object) -> None:
-    """Raise TemplateBug if any of the values stands for an unknown name."""
-    for value in values:
-        if isinstance(value, Missing):
-            value.validate()
-
-
-def _strict(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a filter or test so that it raises TemplateBug if an argument is an unknown name."""
-
-    @wraps(function)
-    def call(*arguments: Any, **options: Any) -> Any:
-        _reject_unknown_names(*arguments, *options.values())
-        return function(*arguments, **options)
-
-    return call
-
-
-def _case_sensitive(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap the `groupby` filter so that it distinguishes `web` from `Web` by default, as tag filters do."""
-
-    @wraps(function)
-    def call(*arguments: Any, **options: Any) -> Any:
-        if len(arguments) <= CASE_SENSITIVE_POSITION:
-            options.setdefault("case_sensitive", True)
-        return function(*arguments, **options)
-
-    return call
-
-
-def _require_plain_word(value: object) -> object:
-    """Return the value of a `{{ }}` unchanged, or raise ValueError if it is not a single plain word.
-
-    Members choose their own names and tags, so they must not be able to inject a line or a word. A template that does
-    its own quoting can bypass this with `| safe` or `| tojson`.
-    """
-    if not hasattr(value, "__html__") and not PLAIN_WORD.fullmatch(str(value)):
-        raise ValueError(f"{str(value)!r} is not one plain word; if the text is trusted, add | safe")
-    return value
+    def __init__(self, reasons: dict[str, str]) -> None:
+        super().__init__(next(iter(reasons.values())))
+        self.reasons = reasons
 
 
 def _yields_members(expression: nodes.Node | None) -> bool:
@@ -226,16 +39,28 @@ def _yields_members(expression: nodes.Node | None) -> bool:
     return isinstance(expression, nodes.Name) and expression.name == "members"
 
 
-class Loader(jinja2.FileSystemLoader):
-    """A template loader that reports the file and line of text that is not UTF-8, even in an included file."""
+def _strings_in(tree: nodes.Template) -> set[str]:
+    return {node.value for node in tree.find_all(nodes.Const) if isinstance(node.value, str)}
 
-    def get_source(self, environment: jinja2.Environment, template: str) -> tuple[str, str, Callable[[], bool]]:
-        try:
-            return super().get_source(environment, template)
-        except UnicodeDecodeError as error:
-            path = os.path.join(self.searchpath[0], template)
-            line = error.object.count(b"\n", 0, error.start) + 1
-            raise jinja2.TemplateSyntaxError("is not UTF-8 text: save it as UTF-8", line, template, path) from None
+
+def _tag_name(expression: nodes.Node) -> str:
+    """Return NAME if the expression has the form `x.tags.NAME` or `x.tags["NAME"]`, and otherwise ""."""
+    match expression:
+        case nodes.Getattr(node=nodes.Getattr(attr="tags"), attr=name):
+            return name
+        case nodes.Getitem(node=nodes.Getattr(attr="tags"), arg=nodes.Const(value=str(name))):
+            return name
+    return ""
+
+
+def _unquoted_values(tree: nodes.Template) -> Iterator[tuple[str, str, int]]:
+    """Yield the tag, the value in lower case and the line wherever a tag must equal a number or a boolean."""
+    for comparison in tree.find_all(nodes.Compare):
+        operand = comparison.ops[0]
+        if operand.op in ("eq", "in") and (tag := _tag_name(comparison.expr)):
+            for value in operand.expr.items if isinstance(operand.expr, (nodes.List, nodes.Tuple)) else [operand.expr]:
+                if isinstance(value, nodes.Const) and isinstance(value.value, (int, float)):
+                    yield tag, str(value.value).lower(), value.lineno
 
 
 class Reference(NamedTuple):
@@ -249,24 +74,58 @@ class Reference(NamedTuple):
 class Template:
     """A template file, which may include other templates from its directory."""
 
-    def __init__(self, path: str) -> None:
-        self._path = path
+    def __init__(self, path: str, own_words: frozenset[str] | None = None) -> None:
+        """`own_words` is the variable of that name, which only the template of a block has."""
+        self.path = path
         self._environment = Environment(os.path.dirname(path) or ".")
+        self._environment.auto_reload = False  # All passes must use the same version of a file that is being saved.
+        self._own_words = Missing(NEEDS_BLOCK, exc=TemplateBug) if own_words is None else own_words
 
     def render(self, members: list[Record]) -> str:
-        """Render the template for `members`.
+        """Render the template for `members`. Raises TemplateBug or BadValues."""
+        trace = self._trace(members)
+        if trace.missing:
+            raise BadValues(trace.missing)
+        if trace.unsafe:
+            reasons = blame_for_unsafe(trace.unsafe, members, self._trace)
+            raise BadValues(reasons) if reasons else TemplateBug(next(iter(trace.unsafe.values())))
+        if isinstance(trace.error, jinja2.TemplateSyntaxError):
+            raise self._syntax_bug(trace.error)
+        if trace.error:
+            if blamed := blame_for_error(trace.error, trace.reads):
+                name, reason = blamed
+                raise BadValues({name: self._describe_error(trace.error, reason)})
+            raise TemplateBug(self._describe_error(trace.error))
+        self._reject_unquoted_values(members)
+        return trace.text
 
-        Raises TemplateBug if the template is wrong, and Rejected if it might work with other members.
-        """
-        records = [Fields(member, member["name"]) for member in members]
+    def _trace(self, members: list[Record]) -> Trace:
+        """Render the template once, and return what has happened."""
+        trace = self._environment.trace = Trace()
+        records = [Fields(member, member["name"], trace) for member in members]
         try:
-            return self._environment.get_template(os.path.basename(self._path)).render(members=records)
-        except jinja2.TemplateSyntaxError as error:
-            raise self._syntax_bug(error) from None
-        except TemplateBug as error:
-            raise TemplateBug(self._describe_error(error)) from None
+            template = self._environment.get_template(os.path.basename(self.path))
+            trace.text = template.render(members=records, own_words=self._own_words)
         except Exception as error:  # a template can raise anything
-            raise Rejected(self._describe_error(error)) from None
+            trace.error = error
+        return trace
+
+    def _reject_unquoted_values(self, members: list[Record]) -> None:
+        """Raise TemplateBug if a member fails a comparison only because tags are text, as in `m.tags.shard == 1`."""
+        for path, tree in self._environment.trees.items():
+            for tag, value, line in _unquoted_values(tree):
+                spellings = {text for member in members if (text := member["tags"].get(tag, "")).lower() == value}
+                if spellings and spellings.isdisjoint(_strings_in(tree)):  # A template may allow for both types.
+                    advice = f'write "{min(spellings)}"'
+                    raise TemplateBug(f"{path}: the tag {tag} is text and never equals {value}; {advice} (line {line})")
+
+    def is_blank(self) -> bool:
+        """Return True if the file that was rendered has nothing but comments, white space and NULs."""
+        tree = next(iter(self._environment.trees.values()))
+        return all(
+            isinstance(node, nodes.Output) or (isinstance(node, nodes.TemplateData) and not node.data.strip("\0 \t\n"))
+            for node in tree.find_all(nodes.Node)
+        )
 
     def compile(self, name: str) -> list[Reference]:
         """Compile the file `name` in the template's directory, and return its references with constant names.
@@ -278,11 +137,12 @@ class Template:
         try:
             source, path, _ = environment.loader.get_source(environment, name)
             environment.compile(source, name, path)
-            tree = environment.parse(source, name, path)
+            tree = environment.trees[str(path)]
         except jinja2.TemplateSyntaxError as error:
             raise self._syntax_bug(error) from None
         except Exception as error:  # for example, the name leads out of the directory, or the nesting is too deep
             raise TemplateBug(self._describe_error(error)) from None
+        self._reject_unknown_filters(tree, path or name)
         references = []
         for node in tree.find_all((nodes.Include, nodes.Import, nodes.FromImport, nodes.Extends)):
             target = node.template  # type: ignore[attr-defined]
@@ -294,6 +154,14 @@ class Template:
                 if isinstance(choice, nodes.Const) and isinstance(choice.value, str)
             ]
         return references
+
+    def _reject_unknown_filters(self, tree: nodes.Template, path: str) -> None:
+        """Raise TemplateBug for an unknown filter or test. Inside a condition, Jinja2 finds one only by running it."""
+        optional = _strings_in(tree)  # A template can ask whether one exists, as in `"name" is filter`.
+        for kind, known in (nodes.Filter, self._environment.filters), (nodes.Test, self._environment.tests):
+            for node in tree.find_all(kind):
+                if node.name not in known and node.name not in optional:
+                    raise TemplateBug(f"{path}:{node.lineno}: No {kind.__name__.lower()} named {node.name!r}.")
 
     def line_with_service(self, name: str) -> int:
         """Return the first line of the compiled file `name` that reads `service` in a loop over `members`, or 0."""
@@ -310,10 +178,10 @@ class Template:
 
     def _syntax_bug(self, error: jinja2.TemplateSyntaxError) -> TemplateBug:
         """Return the error to report for invalid syntax, which names the file and the line."""
-        return TemplateBug(f"{error.filename or self._path}:{error.lineno}: {error.message}")
+        return TemplateBug(f"{error.filename or self.path}:{error.lineno}: {error.message}")
 
-    def _describe_error(self, error: Exception) -> str:
-        """Return the message for `error`, with the template's file name and, if known, the line number."""
+    def _describe_error(self, error: Exception, reason: str = "") -> str:
+        """Return the `reason` or else the message of `error`, with the template's file and, if known, the line."""
         # Jinja2 adds a frame to the traceback for each template line involved.
         frames = [frame for frame in extract_tb(error.__traceback__) if not frame.filename.endswith(".py")]
         if isinstance(error, jinja2.TemplateNotFound):
@@ -321,5 +189,5 @@ class Template:
         elif isinstance(error, KeyError):
             text = f"no key {error}"
         else:
-            text = str(error) or type(error).__name__
-        return f"{frames[-1].filename}: {text} (line {frames[-1].lineno})" if frames else f"{self._path}: {text}"
+            text = reason or str(error) or type(error).__name__
+        return f"{frames[-1].filename}: {text} (line {frames[-1].lineno})" if frames else f"{self.path}: {text}"

@@ -31,7 +31,8 @@ def compile_with_includes(path: str, script: str, findings: TemplateFindings, ha
     `script` is the handler's script. `has_service` is True if its render command has the option --service.
     """
     try:
-        from gossipd.render.template import NEEDS_SERVICE, Template, TemplateBug
+        from gossipd.render.environment import NEEDS_SERVICE, TemplateBug
+        from gossipd.render.template import Template
     except ImportError:
         findings.warnings.append(f"template {path}: render needs Jinja2: {jinja2_install_command()}")
         return

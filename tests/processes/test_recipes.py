@@ -529,6 +529,22 @@ def test_members_from_the_earlier_hosts_recipe_are_not_kept_as_local_lines(machi
     assert resolve(machine, ["printer", "upper"]) == {"printer": {"192.0.2.8"}, "upper": set()}
 
 
+def test_the_recipe_with_marked_lines_still_works_and_todays_takes_them_over(machine):
+    hosts = machine.file("/etc/hosts")
+    hosts.write_text(OWN_LINES)
+    follow(machine, "hosts")
+    expected = hosts.read_text()
+    hosts.write_text(OWN_LINES)
+    for recipes in ROLE_RECIPES, RECIPES:
+        for source in recipes.glob("hosts.*"):
+            shutil.copy(source, machine.file("/etc/gossipd"))
+        follow(machine, "hosts")
+        machine.file("/etc/gossipd/hosts.j2").write_text("")
+        assert machine.attempt(handler_of(machine, "hosts")).returncode == 1
+        assert resolve(machine, NOT_OWN) == NOT_OWN
+    assert hosts.read_text() == expected
+
+
 def test_the_template_alone_refuses_to_replace_etc_hosts(machine):
     machine.file("/etc/hosts").write_text(OWN_LINES)
     done = machine.attempt(f"gossipctl render {RECIPES}/hosts.j2 /etc/hosts")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import signal
 import subprocess
 import threading
@@ -12,7 +13,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from gossipd.client.blocking import ClientError
-from tests.support.processes import wait_until
+from tests.support.processes import GOSSIPCTL, wait_until
 
 PORT = 8080
 WEB = f'[[service]]\nname = "web"\nport = {PORT}\nhttp = "/health"\ninterval = "100ms"\n'
@@ -198,3 +199,18 @@ def test_a_unit_without_its_drain_instance_is_down_and_everything_prints_the_com
         assert command in web1.ctl("status")[1]
         assert command in "".join(web1.ctl("reload")[1:])
         web1.wait_for_log(command)
+
+
+@pytest.mark.slow
+def test_status_mentions_a_member_that_a_file_lacks_and_still_succeeds(lab):
+    template = lab.directory / "t.j2"
+    template.write_text("{% for m in members %}{{ m.name }}:{{ m.tags.port }} {% endfor %}")
+    lb, web = lab.gossipd("lb", tags={"port": "1"}), lab.gossipd("web")
+    script = shlex.join([*GOSSIPCTL, "render", str(template), f"{lab.directory}/file"])
+    lb.config.write_text(f'[[handler]]\non = ["members"]\ninterval = "1s"\nrun = {json.dumps(script)}\n')
+    lab.start_cluster(lb, web)
+    expected = (0, [("left out", [], "handler 1 (members) has left web out of its file")])
+    wait_until(lambda: troubles(lb) == expected, lambda: f"status mentions web: {troubles(lb)}")
+    assert troubles(web) == (0, [])
+    web.set_tags({"port": "2"})
+    wait_until(lambda: troubles(lb) == (0, []), "web is in the file")

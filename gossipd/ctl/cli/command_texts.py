@@ -147,19 +147,18 @@ TEXTS = {
             "TEMPLATE is a Jinja2 template. Its variable `members` holds the members in the format of `gossipctl "
             "members -o json`, except those that have left or failed. Members that failed together and outnumber "
             "the live ones are kept, because the likely cause is then a network failure. Each {{ }} must print a "
-            "single word; a member for which it does not is left out. Each COMMAND is run by /bin/sh. FILE is not "
+            "single word. A member is left out if its own value is missing or unsafe, or if --check keeps failing "
+            "with it and passes without it; any other error leaves FILE as it is. Each COMMAND is run by "
+            "/bin/sh. FILE is not "
             "touched if its content would not change, or while this node is still searching for its cluster.\n"
             "With --service, `members` holds those whose instance is used, by the rules of `gossipctl services` "
             "applied to the members that match --tag, and the field `service` of each is its instance in the format "
-            "of `gossipctl services -o json`: write m.service.address for HOST:PORT. If no member has the service, "
-            "FILE is written without servers and with a warning, unless it would lose servers that did not come from "
-            "this service: that is an error, because NAME may be mistyped. To tell, render looks for members "
-            "in the text of FILE, and keeps the hidden file .FILE.service-name while FILE lists instances. See "
-            "docs/files.md for recipes."
+            "of `gossipctl services -o json`: write m.service.address for HOST:PORT. See docs/files.md for recipes."
         ),
         examples=(
             ("gossipctl render --diff peers.j2 /etc/shop/peers", "show what would change"),
             ("gossipctl render peers.j2 /etc/shop/peers", "update the file if necessary"),
+            ("gossipctl render --block hosts.j2 /etc/hosts", "keep your own lines in the file"),
             (
                 "gossipctl render --service web --reload 'systemctl reload nginx' \\\n"
                 "    web.j2 /etc/nginx/conf.d/web.conf",

@@ -213,6 +213,18 @@ COMMANDS = {
                     "run COMMAND after FILE has changed; if it fails, the old content is restored",
                     may_be_empty=True,
                 ),
+                Option(
+                    "--block", "", "replace only the lines between two marker lines, which the first run appends", FLAG
+                ),
+                Option(
+                    "--marker",
+                    "LINE",
+                    "like --block, with other marker lines than '# {mark} gossipctl render'; "
+                    "{mark} stands for BEGIN and END",
+                ),
+                Option(
+                    "--allow-empty", "", "write FILE even if it loses all servers although they have not changed", FLAG
+                ),
                 Option("--diff", "", "show what would change, without writing FILE", FLAG),
             ),
             hint=FILES,

@@ -92,7 +92,9 @@ class Health:
         for trouble in self._local_troubles(self._engine.clock()):
             ranked.append(((traits_of(trouble.cause).is_harmless, seen[trouble.cause]), trouble))
             seen[trouble.cause] += 1
-        return [trouble for _, trouble in sorted(ranked, key=lambda entry: entry[0])]
+        return [
+            trouble for _, trouble in sorted(ranked, key=lambda entry: entry[0]) if traits_of(trouble.cause).is_shared
+        ]
 
     def _local_troubles(self, now: float) -> list[Trouble]:
         """Return the faults of the subsystems, and the troubles with this machine's name, settings and address."""

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from gossipd.render.environment import NEEDS_SERVICE, PLAIN_WORD, TemplateBug
 from gossipd.render.managed_file import Rejected
-from gossipd.render.template import NEEDS_SERVICE, PLAIN_WORD, Reference, Template, TemplateBug
+from gossipd.render.template import Reference, Template
 
 MEMBER = {"name": "web1", "tags": {"role": "web", "items": "3"}, "coordinate": {"height": 1}}
 
@@ -60,24 +61,24 @@ def test_an_expression_has_its_value(expression, text):
         ("m.name | int(default=nothing)", TemplateBug, "'nothing' is undefined"),
         ("[1][nothing] is defined", TemplateBug, "'nothing' is undefined"),
         ("m.tags.rack", Rejected, 'web1 has no tag "rack"'),
-        ("{'db': 1}[m.tags.role]", Rejected, "'dict object' has no attribute 'web'"),
+        ("{'db': 1}[m.tags.role]", TemplateBug, "'dict object' has no attribute 'web'"),
         ("m.get('role', 1)", TemplateBug, "there is no field 'role'; for a tag, write tags.role"),
         ("m.tags.rack == nothing", TemplateBug, "'nothing' is undefined"),
         ("not nothing", TemplateBug, "'nothing' is undefined"),
         ("nothing.upper()", TemplateBug, "'nothing' is undefined"),
-        ("members[1]", Rejected, "list object has no element 1"),
-        ("{}.pop(m.name)", Rejected, "no key 'web1'"),
-        ("m.name.index('x')", Rejected, "substring not found"),
+        ("members[1]", TemplateBug, "list object has no element 1"),
+        ("{}.pop(m.name)", TemplateBug, "no key 'web1'"),
+        ("m.name.index('x')", TemplateBug, "substring not found"),
     ],
 )
-def test_an_unknown_name_is_a_bug_but_an_error_that_depends_on_the_members_is_not(expression, kind, cause):
+def test_every_error_but_a_members_own_value_is_a_bug(expression, kind, cause):
     with pytest.raises(kind) as caught:
         render(expression)
     assert str(caught.value) == f"t.j2: {cause} (line 2)"
 
 
 def test_an_error_outside_any_line_names_the_file():
-    with pytest.raises(Rejected) as caught:
+    with pytest.raises(TemplateBug) as caught:
         Template("absent.j2").render([])
     assert str(caught.value) == "absent.j2: there is no template absent.j2"
 
@@ -104,7 +105,7 @@ def test_the_first_line_that_reads_the_service_of_a_member_is_found():
 
 def test_a_plain_word_has_only_ascii_characters_that_need_no_quoting():
     assert "".join(filter(PLAIN_WORD.fullmatch, string.punctuation + string.whitespace + "éa1")) == "+,-./:=@[]_~a1"
-    with pytest.raises(Rejected, match="is not one plain word"):
+    with pytest.raises(TemplateBug, match="is not one plain word"):
         render("'a b'")
 
 

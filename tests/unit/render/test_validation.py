@@ -175,3 +175,19 @@ def test_the_command_that_installs_jinja2_suits_this_python(tmp_path, monkeypatc
     monkeypatch.setattr(sys, "base_prefix", f"{tmp_path}/base")
     monkeypatch.setattr(sys, "prefix", f"{tmp_path}/{prefix}")
     assert jinja2_install_command() == command.replace("TMP", str(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("line", "errors"),
+    [
+        ("{{ a | uper }}", 1),
+        ("{{ a is strnig }}", 1),
+        ("{% filter uper %}{% endfilter %}", 1),
+        ("{{ a | new if 'new' is filter }}", 0),
+    ],
+)
+def test_an_unknown_filter_or_test_is_found_inside_a_condition(tmp_path, line, errors):
+    (tmp_path / "t.j2").write_text(f"{{% if a %}}\n{line}{{% endif %}}")
+    assert [
+        "t.j2:2: No " in error for error in validate_templates("gossipctl render t.j2 out", str(tmp_path)).errors
+    ] == [True] * errors

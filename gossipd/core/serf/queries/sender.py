@@ -216,9 +216,9 @@ class Queries:
             # The broadcast is a query that no member passes. It advances all clocks, as the real one would have.
             query = replace(reminder_for(query), flags=0)
         self._responder.receive(query, now, out)
-        message = encode_query(query)
-        self._queues.send(self._clock, message, now)
-        self._queues.limit_query(message, query.timeout_ns, now)
+        encoded = encode_query(query)
+        self._queues.send(self._clock, encoded, now)
+        self._queues.limit_query(encoded, query.timeout_ns, now)
         self._schedule_end_if_finished(query.ltime, running, now)
 
     def _estimate_recipients(self, query: QueryMessage, members: list[Member]) -> int:

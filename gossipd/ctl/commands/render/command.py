@@ -1,7 +1,8 @@
 """`gossipctl render`: generates a file from a template and the current member list.
 
-`selection.py` selects the members, and `rejections.py` finds those that the template or the --check command rejects.
-In `gossipd/render/`, `template.py` renders the text, and `managed_file.py` replaces the file safely.
+`selection.py` selects the members, `rejections.py` finds those that the template or the --check command rejects, and
+`safeguard.py` refuses a text that has lost all its servers. In `gossipd/render/`, `template.py` renders the text,
+`block.py` fits it between the administrator's own lines, and `managed_file.py` replaces the file safely.
 """
 
 from __future__ import annotations
@@ -9,20 +10,17 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.cli.arguments import Arguments, UsageError
-from gossipd.ctl.commands.render.service import (
-    describe_unknown,
-    endangered_servers,
-    providers_of,
-    record_service,
-)
 from gossipd.ctl.text.names import names_by_reason
 from gossipd.ctl.text.output import CommandFailed, Exit, warn, write_error
+from gossipd.model.left_out import left_out_line
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
+from gossipd.render.block import MARK, Block, Parts
 from gossipd.render.jinja_install import jinja2_install_command
 from gossipd.render.managed_file import (
     ManagedFile,
@@ -37,15 +35,11 @@ try:
 except ImportError:
     raise CommandFailed(Exit.ERROR, "render needs Jinja2:", jinja2_install_command()) from None
 else:
-    from gossipd.ctl.commands.render.rejections import Renderer, render_without_rejected
-    from gossipd.ctl.commands.render.selection import (
-        Selection,
-        members_in_text,
-        read_text,
-        record_failures,
-        select_members,
-    )
-    from gossipd.render.template import Record, Template, TemplateBug
+    from gossipd.ctl.commands.render.rejections import render_without_rejected, without, without_bad_values
+    from gossipd.ctl.commands.render.safeguard import Safeguard
+    from gossipd.ctl.commands.render.selection import record_failures, select_members
+    from gossipd.render.environment import Record, TemplateBug
+    from gossipd.render.template import Template
 
 
 def run(arguments: Arguments) -> int:
@@ -57,89 +51,125 @@ def run(arguments: Arguments) -> int:
     if arguments.words[1] == "-":
         raise UsageError("render needs the name of a file; --diff shows the text without writing it")
     arguments.service()  # an invalid name is reported before anything is locked
+    block = _block(arguments)
     if arguments.flag("diff"):
-        _show_difference(arguments, Template(source), path)
+        _show_difference(arguments, path, block)
         return Exit.OK
     try:
         # Lock before fetching the members, so that an older list can never overwrite a newer one.
         with lock_directory(os.path.dirname(path), warn):
-            _update_file(arguments, Template(source), path)
+            _update_file(arguments, path, block)
     except (TemplateBug, Rejected, OSError) as error:
         raise ClientError(f"{path} not updated: {getattr(error, 'strerror', error)}") from None
     return Exit.OK
 
 
-def _show_difference(arguments: Arguments, template: Template, path: str) -> None:
+def _block(arguments: Arguments) -> Block | None:
+    """Return the block that the options ask for, or None for the whole file. Raises UsageError."""
+    if marker := arguments.text("marker"):
+        if MARK not in marker or marker.splitlines() != [marker]:
+            raise UsageError(f"option --marker: {marker!r} is not one line that has {MARK}, such as '; {MARK} members'")
+        return Block(marker)
+    return Block() if arguments.flag("block") else None
+
+
+class _Draft:
+    """The next version of a file that holds `before`. `text` is the template's output, without those `left_out`."""
+
+    def __init__(self, arguments: Arguments, path: str, block: Block | None, before: bytes) -> None:
+        """Fetch the members and render the text. Raises ClientError."""
+        self._block = block
+        self._parts = block.split(before) if block else Parts(b"", before, b"")
+        self.records_path = path + (block.suffix if block else "")
+        old_text = self._parts.block.decode(errors="replace")
+        self.selection = select_members(arguments, self.records_path, old_text)
+        members = self.selection.records
+        if block:
+            self._parts = block.split(before, [f"{member['host']}\t{member['name']}".encode() for member in members])
+        self._template = Template(arguments.words[0], self._parts.own_words() if block else None)
+        try:
+            self.text, bad_values = without_bad_values(members, self._template.render)
+        except TemplateBug as error:  # The template may need at least one member.
+            raise TemplateBug("; ".join(filter(None, (str(error), self.selection.why_empty)))) from None
+        if not block and Block().is_in(before) and not Block().is_in(self.text.encode()):
+            raise Rejected("it has a managed block: add --block, or remove the marker lines to replace the whole file")
+        self.left_out = bad_values | dict.fromkeys(self.selection.misnamed, "not a host name")
+        self.safeguard = Safeguard(arguments, self._template, self.selection, self.records_path, old_text)
+
+    def content(self, text: str) -> bytes:
+        """Return the content of the file for an output of the template."""
+        return self._parts.with_block(self._block.wrap(text.encode())) if self._block else text.encode()
+
+    def check(self, file: ManagedFile) -> bool:
+        """Leave out the members that the check rejects, and return True if there are any. Raises ClientError."""
+        members = without(self.selection.records, self.left_out)
+
+        def render(some: list[Record], again: bool = False) -> str:
+            text = self.text if some is members else self._template.render(some)
+            file.check(self.content(text), again)
+            return text
+
+        self.text, rejected = render_without_rejected(members, render, partial(render, again=True))
+        if rejected:
+            self.safeguard.verify(self.text, rejected, by_check=True)
+        self.left_out |= rejected
+        return bool(rejected)
+
+    def warn_of_gaps(self) -> None:
+        """Say which members the text lacks, and why."""
+        if self.selection.why_empty:
+            warn(self.selection.why_empty)
+        for names, count, reason in names_by_reason(dict(sorted(self.left_out.items()))):
+            warn(f"{names} {'is' if count == 1 else 'are'} left out: {reason}")
+
+
+def _show_difference(arguments: Arguments, path: str, block: Block | None) -> None:
     """Print a unified diff between the file at `path` and the newly rendered text."""
     from difflib import unified_diff
 
-    before = (read_if_exists(path) or b"").decode(errors="backslashreplace")
-    selection = select_members(arguments, path)
+    before = read_if_exists(path) or b""
+    draft = _Draft(arguments, path, block, before)
     try:
-        _guard_against_unknown_service(arguments.service(), selection, template, path)
+        draft.safeguard.verify(draft.text, draft.left_out)
+        draft.warn_of_gaps()
     except Rejected as error:
         warn(f"without --diff, {path} would not be updated: {error}")
-    after = _render(selection, template.render)
-    sys.stdout.writelines(unified_diff(before.splitlines(True), after.splitlines(True), path, "new"))
+    old, new = (text.decode(errors="backslashreplace").splitlines(True) for text in (before, draft.content(draft.text)))
+    sys.stdout.writelines(unified_diff(old, new, path, "new"))
 
 
-def _update_file(arguments: Arguments, template: Template, path: str) -> None:
-    """Render and check the text, replace the file at `path` if it differs, and record the failed members."""
-
-    def render_and_check(members: list[Record]) -> str:
-        text = template.render(members)
-        file.check(text.encode())
-        return text
-
+def _update_file(arguments: Arguments, path: str, block: Block | None) -> None:
+    """Render and check the text, replace the file at `path` if it differs, and record its members."""
     for warning in arguments.shell_warnings():
         warn(f"warning: {warning}")
-    with ManagedFile(path, arguments.text("check"), arguments.text("reload"), warn) as file:
-        selection = select_members(arguments, path)
-        _guard_against_unknown_service(arguments.service(), selection, template, path)
+    merge = block.merge if block else None
+    with ManagedFile(path, arguments.text("check"), arguments.text("reload"), warn, merge) as file:
+        draft = _Draft(arguments, path, block, file.before or b"")
+        draft.safeguard.verify(draft.text, draft.left_out)
         with _signals_as_interrupts():  # unchecked text must not stay installed if the process is terminated
-            text = _render(selection, render_and_check)
-        if file.update(text.encode()):
+            has_rejected = draft.check(file)
+        draft.warn_of_gaps()
+        if file.update(draft.content(draft.text)):
             sys.stdout.write(f"{path}: written\n")
-    # The threshold may keep a member whose instance is not used, for example because it was drained.
-    kept = sum(member["name"] in selection.failures for member in selection.records)
-    if kept and os.environ.get("SERF_EVENT") == "members":  # the daemon that runs this handler reports it as a trouble
-        write_error(f"{KEEPS_FAILED_MEMBERS} {printable(path)}, because they outnumber the live ones: {kept}\n")
+    if os.environ.get("SERF_EVENT") == "members":
+        _report_to_daemon(draft, path, has_rejected)
     try:
-        record_failures(path, selection.failures)
+        draft.safeguard.record(draft.text)
+    except (Rejected, OSError) as error:  # Without the record, the safeguard is only less precise.
+        warn(f"warning: cannot record which members the file lists: {error}")
+    try:
+        record_failures(draft.records_path, draft.selection.failures)
     except (Rejected, OSError) as error:
         raise ClientError(f"cannot record which members have failed: {error}") from None
-    try:
-        record_service(path, arguments.service() if selection.records else "")
-    except (Rejected, OSError) as error:
-        raise ClientError(f"cannot record which service the file lists: {error}") from None
 
 
-def _render(selection: Selection, render: Renderer) -> str:
-    """Return the text for the selected members, with a warning about each one that has to be left out."""
-    _warn_of_left_out(dict.fromkeys(selection.misnamed, "not a host name"))
-    text, rejected = render_without_rejected(selection.records, render)
-    _warn_of_left_out(rejected)
-    return text
-
-
-def _warn_of_left_out(reasons: Mapping[str, str]) -> None:
-    for names, count, reason in names_by_reason(reasons):
-        warn(f"{names} {'is' if count == 1 else 'are'} left out: {reason}")
-
-
-def _guard_against_unknown_service(service: str, selection: Selection, template: Template, path: str) -> None:
-    """If no member has `service`, warn, or raise Rejected if the file would lose other servers. "" is no service."""
-    if not service or providers_of(service, selection.everyone):
-        return
-    unknown = describe_unknown(service, selection.everyone)
-    try:
-        staying = members_in_text(template.render([]), selection.everyone)
-    except Rejected as error:  # the template needs at least one member
-        raise Rejected(f"{error}; {unknown}") from None
-    disappearing = members_in_text(read_text(path), selection.everyone) - staying
-    if servers := endangered_servers(service, path, disappearing):
-        raise Rejected(f"it would lose {servers} (to allow that, empty it first), because {unknown}")
-    warn(unknown)
+def _report_to_daemon(draft: _Draft, path: str, has_rejected: bool) -> None:
+    """Print the lines that the daemon which runs this handler turns into troubles."""
+    # The threshold may keep a member whose instance is not used, for example because it was drained.
+    if kept := sum(member["name"] in draft.selection.failures for member in draft.selection.records):
+        write_error(f"{KEEPS_FAILED_MEMBERS} {printable(path)}, because they outnumber the live ones: {kept}\n")
+    if draft.left_out:
+        write_error(left_out_line(draft.left_out, by_check=has_rejected))
 
 
 @contextmanager

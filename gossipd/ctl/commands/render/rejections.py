@@ -2,24 +2,64 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
+from contextlib import suppress
 
-from gossipd.render.managed_file import Rejected
-from gossipd.render.template import Record
+from gossipd.render.environment import Record, TemplateBug
+from gossipd.render.managed_file import CheckFailed
+from gossipd.render.template import BadValues
 
-# A function that returns the file's text for the given members, or raises Rejected.
+CONFIRMATIONS = 3  # The check must fail with a member and then pass without it so many times in a row.
+
+# A function that returns the file's text for the given members, or raises the reason why there is none.
 Renderer = Callable[[list[Record]], str]
 
 
-def render_without_rejected(members: list[Record], render: Renderer) -> tuple[str, dict[str, str]]:
-    """Return the text for the `members` that `render` accepts, and the reason for each of the others, by name.
+def without_bad_values(members: list[Record], render: Renderer) -> tuple[str, dict[str, str]]:
+    """Return the text for the `members` whose values suit the template, and the reason for each of the others, by name.
 
-    Raises Rejected if the fault appears to lie with the template or the check rather than with particular members.
+    Raises TemplateBug, also if no member remains.
     """
-    try:
+    left_out: dict[str, str] = {}
+    while True:  # Each pass removes at least one member.
+        try:
+            return render(members), dict(sorted(left_out.items()))
+        except BadValues as error:
+            left_out |= error.reasons
+        members = without(members, left_out)
+        if not members:
+            raise TemplateBug(next(iter(left_out.values())))
+
+
+def without(members: list[Record], names: Container[str]) -> list[Record]:
+    return [member for member in members if member["name"] not in names]
+
+
+def render_without_rejected(
+    members: list[Record], render: Renderer, render_again: Renderer
+) -> tuple[str, dict[str, str]]:
+    """Return the text for the `members` that the check accepts, and the reason for each of the others, by name.
+
+    Both functions check their text, but `render` may reuse an earlier result. Raises CheckFailed unless the failure
+    can be reproduced and lies with particular members.
+    """
+    with suppress(CheckFailed):
         return render(members), {}
-    except Rejected as error:
-        rejection = error
+    try:
+        return render_again(members), {}
+    except CheckFailed as error:
+        left_out = _find_suspects(members, render, error)
+    for _ in range(CONFIRMATIONS):
+        for name in list(left_out):
+            with suppress(CheckFailed):
+                render_again(without(members, left_out.keys() - {name}))
+                del left_out[name]
+        text = render_again(without(members, left_out))
+    return text, left_out
+
+
+def _find_suspects(members: list[Record], render: Renderer, rejection: CheckFailed) -> dict[str, str]:
+    """Return the members that seem to cause the `rejection` of all, with their reasons, or else raise it."""
     half = len(members) // 2
     samples = [members[:half], members[half:], members[:1], members[-1:]]
     if all(_rejection_reason(sample, render) for sample in [*filter(None, samples), []]):
@@ -37,7 +77,7 @@ def render_without_rejected(members: list[Record], render: Renderer) -> tuple[st
         ]
         if len(conflicting) >= remaining:
             raise rejection
-    return render([member for member in members if member["name"] not in left_out]), left_out
+    return left_out
 
 
 def _find_rejected(members: list[Record], render: Renderer, backwards: bool) -> dict[str, str]:
@@ -69,6 +109,6 @@ def _rejection_reason(members: list[Record], render: Renderer) -> str:
     """Return the reason why `render` rejects these members, or "" if it accepts them."""
     try:
         render(members)
-    except Rejected as error:
+    except (CheckFailed, BadValues, TemplateBug) as error:  # the template may need more members than these
         return str(error)
     return ""

@@ -11,13 +11,19 @@ from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.members.command import member_json, validate_expressions
-from gossipd.ctl.commands.render.service import all_instances, providers_of, undrained_providers, used_instances
+from gossipd.ctl.commands.render.service import (
+    all_instances,
+    describe_unknown,
+    providers_of,
+    undrained_providers,
+    used_instances,
+)
 from gossipd.ctl.commands.services import instance_json
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import json_line, warn
 from gossipd.model.panic_threshold import Failure, serving_members, without_left_or_displaced
+from gossipd.render.environment import Record
 from gossipd.render.managed_file import hidden_sibling, read_if_exists, replace_state_file
-from gossipd.render.template import Record
 
 MERGE_POLL_S = 0.1
 MERGE_POLLS_MAX = 100
@@ -39,10 +45,11 @@ class Selection(NamedTuple):
     misnamed: list[str]  # the members that are left out because their names are not host names
     failures: dict[str, Failure]  # to be recorded for the next run
     everyone: list[Member]  # as from `_fetch_members`
+    why_empty: str  # says that --service or --tag matches no member, or is ""
 
 
-def select_members(arguments: Arguments, path: str) -> Selection:
-    """Return the members for the file at `path`. Raises ClientError or UsageError."""
+def select_members(arguments: Arguments, path: str, text: str) -> Selection:
+    """Return the members for a file with `text` and with records next to `path`. Raises ClientError or UsageError."""
     service = arguments.service()
     selected, everyone = _fetch_members(arguments)
     if arguments.warnings and not selected:
@@ -55,17 +62,23 @@ def select_members(arguments: Arguments, path: str) -> Selection:
     else:
         before = _read_failures(hidden_sibling(path, FAILURES_SUFFIX))
         counted = undrained_providers(service, selected) if service else selected
-        chosen, failures = serving_members(counted, everyone, before, time(), _failed_members_in_file(path, counted))
+        in_file = members_in_text(text, [member for member in counted if member.status == "failed"])
+        chosen, failures = serving_members(counted, everyone, before, time(), in_file)
     instances = {}
+    why_empty = ""
     if service:
         is_all = arguments.flag("failed")
         instances = all_instances(service, everyone) if is_all else used_instances(service, selected, chosen)
         chosen = [member for member in chosen if member.name in instances]
-        if not chosen and providers_of(service, everyone):
+        if not providers_of(service, everyone):
+            why_empty = describe_unknown(service, everyone)
+        elif not selected:
+            why_empty = f"no member with the service {service!r} matches --tag"
+        elif not chosen:
             among = " that matches --tag" if arguments.texts("tag") else ""
             warn(f"no instance of {service}{among} is in use; see:", f"gossipctl services {service}")
     elif arguments.texts("tag") and not chosen:
-        warn("no member matches --tag")
+        why_empty = "no member matches --tag"
     records = []
     for member in chosen:
         if HOST_NAME.fullmatch(member.name):
@@ -73,7 +86,7 @@ def select_members(arguments: Arguments, path: str) -> Selection:
             # The round trip escapes the bytes in tags that are not UTF-8, which could not be written to the file.
             records.append(json.loads(json_line(record)))
     misnamed = [member.name for member in chosen if not HOST_NAME.fullmatch(member.name)]
-    return Selection(records, misnamed, failures, everyone)
+    return Selection(records, misnamed, failures, everyone, why_empty)
 
 
 def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[Member]]:
@@ -116,12 +129,6 @@ def _state_between_merges(client: Client) -> DaemonState:
         sleep(MERGE_POLL_S)
         state = DaemonState(client.stats())
     return state
-
-
-def _failed_members_in_file(path: str, members: list[Member]) -> set[str]:
-    """Return the names of the failed `members` whose name or IP address appears as a word in the file at `path`."""
-    failed = [member for member in members if member.status == "failed"]
-    return members_in_text(read_text(path), failed) if failed else set()
 
 
 def members_in_text(text: str, members: list[Member]) -> set[str]:

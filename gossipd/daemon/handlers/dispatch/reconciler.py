@@ -8,6 +8,7 @@ the next run covers all changes so far. A `Reconciler` repeats these steps:
 
 1. Wait for the flag, which is set at the start, by every member event and by a reload. After a failed run, wait at most
    for the retry pause. That pause starts at the handler's `interval` and doubles with each failure, up to RETRY_MAX_S.
+   A run in which the check of `gossipctl render` has rejected a member is retried in the same way.
 2. Wait until `ViewReadiness` considers the member list complete. If that took any time, wait SETTLE_S more and
    check again. Also wait while a peer's list with new members is half merged, but for at most MERGE_WAIT_MAX_S.
 3. Clear the flag, and only then read the list, so that a change during the run causes another run.
@@ -30,6 +31,7 @@ from __future__ import annotations
 import logging
 import re
 from copy import copy
+from dataclasses import replace
 from itertools import chain
 from math import inf
 
@@ -49,7 +51,9 @@ from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.slices import map_in_slices
 from gossipd.daemon.tasks import open_tasks
 from gossipd.model.advice import Advice, advise, command
+from gossipd.model.left_out import LeftOut, read_left_out
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members
+from gossipd.model.troubles import TroubleCause
 
 POLL_INTERVAL_S = 0.5  # A deferred run checks this often whether the member list is ready.
 SETTLE_S = 2.0  # A deferred run waits this much longer, because more members are usually found right afterwards.
@@ -97,7 +101,7 @@ class Reconciler:
     def stop(self) -> None:
         """Start no further run. A script that is running may finish."""
         self._stopped = True
-        self._clear_faults("deferred", "run", "change", "panic")
+        self._clear_faults("deferred", "run", "change", "panic", "left out")
         if not self._script_is_running:
             self._scope.cancel()
 
@@ -119,15 +123,20 @@ class Reconciler:
                 return
             self._changed = trio.Event()
             if self._handler.once and not self._is_first():
-                self._clear_faults("panic")
+                self._clear_faults("panic", "left out")
                 self._handler_faults.note_standby(self._handler)
                 retry_s = 0.0
                 continue
             started_at = trio.current_time()
             event = await self._members_event()
             result = await self._run_script(event)
+            is_done = False
             if result is not None and result.succeeded:
                 self._report_panic_threshold(event, result)
+                left_out = read_left_out(result.output)
+                self._report_left_out(left_out)
+                is_done = not (left_out and left_out.may_pass_later)
+            if is_done:
                 retry_s = 0.0
             else:
                 retry_s = min(2 * retry_s if retry_s else self._handler.interval_s, RETRY_MAX_S)
@@ -226,6 +235,15 @@ class Reconciler:
             )
         else:
             self._clear_faults("panic")
+
+    def _report_left_out(self, left_out: LeftOut | None) -> None:
+        """Report the members that `gossipctl render` has left out, or end that trouble if there are none."""
+        if left_out and not self._stopped:
+            advice = advise(f"the first reason is: {left_out.reason}")
+            fault = self._handler_faults.fault(self._handler, f"has left {left_out.names} out of its file", advice)
+            self._engine.faults.report((self, "left out"), replace(fault, cause=TroubleCause.LEFT_OUT))
+        else:
+            self._clear_faults("left out")
 
     def _report_delay(self, kind: str, at_least_s: float) -> None:
         """Report that the file is out of date if the current run has not ended after `at_least_s`."""

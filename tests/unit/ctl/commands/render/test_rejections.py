@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from itertools import product
+
 import pytest
 
-from gossipd.ctl.commands.render.rejections import render_without_rejected
-from gossipd.render.managed_file import Rejected
+from gossipd.ctl.commands.render.rejections import CONFIRMATIONS, render_without_rejected
+from gossipd.render.managed_file import CheckFailed
 
 
 def render(names, rejects):
@@ -14,10 +17,10 @@ def render(names, rejects):
     def renderer(members):
         text = "".join(member["name"] for member in members)
         if rejects(text):
-            raise Rejected(f"rejected {text}")
+            raise CheckFailed(f"rejected {text}")
         return text
 
-    return render_without_rejected([{"name": name} for name in names], renderer)
+    return render_without_rejected([{"name": name} for name in names], renderer, renderer)
 
 
 @pytest.mark.parametrize(
@@ -51,7 +54,7 @@ def test_the_members_at_fault_are_left_out(names, rejects, text):
     ],
 )
 def test_members_are_not_blamed_for_the_template_or_the_check(names, rejects):
-    with pytest.raises(Rejected, match=f"^rejected {names}$"):
+    with pytest.raises(CheckFailed, match=f"^rejected {names}$"):
         render(names, rejects)
 
 
@@ -62,4 +65,12 @@ def test_each_member_gets_the_reason_of_its_own_rejection():
 def test_one_bad_member_in_a_thousand_takes_few_attempts():
     attempts = []
     _, left_out = render("0" * 370 + "1" + "0" * 629, lambda text: attempts.append(text) or "1" in text)
-    assert list(left_out) == ["1"] and len(attempts) <= 25
+    assert list(left_out) == ["1"] and len(attempts) <= 25 + 2 * CONFIRMATIONS
+
+
+def test_no_pattern_of_failures_in_the_first_nine_checks_costs_a_member():
+    outcomes = set()
+    for failures in map(iter, product([True, False], repeat=9)):
+        with suppress(CheckFailed):
+            outcomes.add(render("012", lambda text, failures=failures: next(failures, False))[0])
+    assert outcomes == {"012"}

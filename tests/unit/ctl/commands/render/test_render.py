@@ -78,7 +78,10 @@ def test_a_member_that_failed_long_ago_stays_out_when_the_live_ones_lose_their_t
     daemon.backend.member_list[0] = a_member("a", 1)
     assert render(NAMES, "--tag", "role=web")[2] == ""
     daemon.backend.member_list[1] = a_member("b", 2, tags=web)
-    assert render(NAMES, "--tag", "role=web")[2] == "b" and os.listdir(tmp_path / "etc") == ["file"]
+    assert render(NAMES, "--tag", "role=web")[2] == "b" and set(os.listdir(tmp_path / "etc")) == {
+        "file",
+        ".file.members",
+    }
 
 
 @pytest.mark.parametrize("options", [(), ("--failed",)])
@@ -191,7 +194,11 @@ def test_the_list_is_fetched_until_its_length_is_steady_but_at_most_three_times(
 def test_a_damaged_record_of_failures_is_ignored_with_a_warning(render, tmp_path, record):
     (tmp_path / "etc/.file.failed").write_text(record)
     code, err, text = render(NAMES)
-    assert (code, text, os.listdir(tmp_path / "etc")) == (0, "alpha,beta,gamma", ["file"]) and ".file.failed" in err
+    assert (code, text, set(os.listdir(tmp_path / "etc"))) == (
+        0,
+        "alpha,beta,gamma",
+        {"file", ".file.members"},
+    ) and ".file.failed" in err
 
 
 @pytest.mark.parametrize("value", ["two words", "x\nserver evil", "a;b", "$(id)", "#", "{", "'", "é", "%[env(X)]"])
@@ -228,16 +235,13 @@ def test_a_filter_that_looks_like_a_list_is_accepted_if_it_matches(render, daemo
     assert render(NAMES, "--tag", "role=web,db")[::2] == (0, "delta")
 
 
-@pytest.mark.parametrize(
-    ("record", "what"), [("failures", "members have failed"), ("service", "service the file lists")]
-)
 @pytest.mark.parametrize("error", [OSError("no room"), Rejected("no room")], ids=["OSError", "Rejected"])
-def test_a_record_that_cannot_be_saved_is_an_error_but_the_file_is_updated(render, monkeypatch, record, what, error):
+def test_a_record_that_cannot_be_saved_is_an_error_but_the_file_is_updated(render, monkeypatch, error):
     def fail(path, value):
         raise error
 
-    monkeypatch.setattr(f"gossipd.ctl.commands.render.command.record_{record}", fail)
-    assert render("new") == (1, f"gossipctl: cannot record which {what}: no room\n", "new")
+    monkeypatch.setattr("gossipd.ctl.commands.render.command.record_failures", fail)
+    assert render("new") == (1, "gossipctl: cannot record which members have failed: no room\n", "new")
 
 
 def test_a_member_with_a_number_that_is_too_large_is_left_out(render, daemon):
@@ -331,7 +335,9 @@ def test_a_member_without_the_sort_tag_does_not_block_the_file(render, daemon, f
     daemon.backend.member_list.append(a_member("aaa", 1, tags=first))
     names = render("{{ members | sort(attribute='tags.role') | map(attribute='name') | join(',') }}")
     assert names == (0, "", "gamma,beta,alpha,aaa" if first else "aaa,gamma,beta,alpha")
-    code, err, text = render("{% for role, some in members | groupby('tags.role') %}{{ role }} {% endfor %}")
+    code, err, text = render(
+        "{% for role, some in members | groupby('tags.role') %}{{ role }} {% endfor %}", "--allow-empty"
+    )
     assert (code, text) == (0, "db web x " if first else "db web ") and "gamma is left out" in err
 
 
@@ -354,11 +360,6 @@ def test_missing_tags_and_arguments_are_empty_and_variables_may_have_defaults(re
         "{% if loop.previtem %},{% endif %}{% endfor %}{{ port | default(80) }} {{ port is defined }}"
     )
     assert render(template) == (0, "", "alpha 0 80 False")
-
-
-def test_a_filter_that_matches_no_member_empties_the_file(render):
-    render(LINES)
-    assert render(LINES, "--tag", "role=wbe")[::2] == (0, "")
 
 
 @pytest.mark.parametrize("words", [("t.j2", "t.j2"), ("t", "./t"), ("t", "t.j2")])
@@ -410,12 +411,15 @@ def test_a_check_without_a_file_name_sees_the_new_text_and_a_refused_text_is_rol
 def test_a_check_without_a_file_name_leaves_members_out_without_a_needless_reload(render, tmp_path):
     options = "--check", f"! grep -q beta {tmp_path}/etc/file", "--reload", f"echo x >>{tmp_path}/reloads"
     assert [render(NAMES, *options)[::2] for _ in range(2)] == [(0, "alpha,gamma")] * 2
-    assert (tmp_path / "reloads").read_text() == "x\n" and os.listdir(tmp_path / "etc") == ["file"]
+    assert (tmp_path / "reloads").read_text() == "x\n" and set(os.listdir(tmp_path / "etc")) == {
+        "file",
+        ".file.members",
+    }
 
 
 @pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGTERM])
 def test_a_signal_during_the_check_restores_the_file_and_the_signals_handler(render, monkeypatch, number):
-    def interrupted_check(file, text):
+    def interrupted_check(file, text, again):
         check(file, text)
         signal.getsignal(number)(number, None)
 

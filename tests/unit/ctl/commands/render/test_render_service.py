@@ -41,7 +41,7 @@ def test_the_template_gets_the_used_instances_as_services_lists_them(render, ctl
 
 def test_the_rule_applies_to_the_members_that_match_the_tag(render, members):
     assert render(NAMES, *WEB, "--tag", "dc=west") == (0, "", "b")
-    assert render(NAMES, *WEB, "--tag", "dc=north")[::2] == (0, "")
+    assert render(NAMES, *WEB, "--tag", "dc=north", "--allow-empty")[::2] == (0, "")
 
 
 def test_the_panic_threshold_counts_the_members_with_the_service(render, members, monkeypatch):
@@ -81,7 +81,7 @@ def test_the_file_becomes_empty_when_the_last_backend_is_gone(render, members, t
     for _ in range(2):
         code, err, text = render(SERVERS, *WEB)
         assert (code, text) == (0, "backend\n") and err
-    assert ".file.service-name" not in os.listdir(tmp_path / "etc")
+    assert ".file.members" not in os.listdir(tmp_path / "etc")
 
 
 def test_a_mistyped_name_does_not_empty_the_file(render, members):

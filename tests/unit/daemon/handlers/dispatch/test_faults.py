@@ -26,6 +26,7 @@ from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import protocol
 from gossipd.daemon.handlers.signatures.claim import CannotVerify
 from gossipd.daemon.health.faults import QUIET_MIN_S
+from gossipd.model.left_out import left_out_line
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from tests.support.members import build_member
 from tests.support.virtual import in_virtual_time
@@ -346,6 +347,21 @@ async def test_the_last_run_of_a_removed_members_handler_leaves_no_trouble():
         await trio.sleep(1)
         dispatcher.replace([])
         assert not await after(engine, 20)
+
+
+@pytest.mark.parametrize("by_check", [True, False])
+@in_virtual_time
+async def test_a_member_that_is_left_out_is_mentioned_and_tried_again_if_a_check_rejected_it(by_check):
+    engine = an_engine()
+    launcher = FakeLauncher(render=Script(output=left_out_line({"web2": "why"}, by_check).encode()))
+    async with running(engine, members_handler(), launcher=launcher):
+        await trio.sleep(2)
+        (trouble,) = engine.faults.troubles()
+        assert trouble.cause == "left out" and "web2" in trouble.reason and trouble.advice.endswith("why")
+        launcher.scripts = {}
+        await trio.sleep(60)
+        assert bool(engine.faults.troubles()) != by_check
+        assert not await after(engine, 10, JOIN)
 
 
 # The handler service
