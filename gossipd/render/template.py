@@ -7,7 +7,6 @@ again without that member. Every other error is a TemplateBug, which stops the u
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
 from traceback import extract_tb
 from typing import NamedTuple
 
@@ -15,11 +14,12 @@ import jinja2
 from jinja2 import nodes
 
 from gossipd.render.blame import blame_for_error, blame_for_unsafe
-from gossipd.render.environment import Environment, Fields, Missing, Record, TemplateBug, Trace
+from gossipd.render.environment import Environment, Fields, Missing, Record, Tags, TemplateBug, Trace
 from gossipd.render.managed_file import Rejected
+from gossipd.render.syntax import strings_in, tags_computed_with, unquoted_values, yields_members
 
-# The filters whose result consists of items of their input.
-ITEM_PRESERVING = ("sort", "reverse", "selectattr", "rejectattr", "unique", "list")
+# These errors depend on a value rather than on its type.
+VALUE_ERRORS = (jinja2.UndefinedError, ValueError, ArithmeticError)
 
 NEEDS_BLOCK = "'own_words' exists only with the option --block of gossipctl render"
 
@@ -30,37 +30,6 @@ class BadValues(Rejected):
     def __init__(self, reasons: dict[str, str]) -> None:
         super().__init__(next(iter(reasons.values())))
         self.reasons = reasons
-
-
-def _yields_members(expression: nodes.Node | None) -> bool:
-    """Return True if `expression` is `members`, perhaps with filters that only select or order its items."""
-    while isinstance(expression, nodes.Filter) and expression.name in ITEM_PRESERVING:
-        expression = expression.node
-    return isinstance(expression, nodes.Name) and expression.name == "members"
-
-
-def _strings_in(tree: nodes.Template) -> set[str]:
-    return {node.value for node in tree.find_all(nodes.Const) if isinstance(node.value, str)}
-
-
-def _tag_name(expression: nodes.Node) -> str:
-    """Return NAME if the expression has the form `x.tags.NAME` or `x.tags["NAME"]`, and otherwise ""."""
-    match expression:
-        case nodes.Getattr(node=nodes.Getattr(attr="tags"), attr=name):
-            return name
-        case nodes.Getitem(node=nodes.Getattr(attr="tags"), arg=nodes.Const(value=str(name))):
-            return name
-    return ""
-
-
-def _unquoted_values(tree: nodes.Template) -> Iterator[tuple[str, str, int]]:
-    """Yield the tag, the value in lower case and the line wherever a tag must equal a number or a boolean."""
-    for comparison in tree.find_all(nodes.Compare):
-        operand = comparison.ops[0]
-        if operand.op in ("eq", "in") and (tag := _tag_name(comparison.expr)):
-            for value in operand.expr.items if isinstance(operand.expr, (nodes.List, nodes.Tuple)) else [operand.expr]:
-                if isinstance(value, nodes.Const) and isinstance(value.value, (int, float)):
-                    yield tag, str(value.value).lower(), value.lineno
 
 
 class Reference(NamedTuple):
@@ -92,12 +61,24 @@ class Template:
         if isinstance(trace.error, jinja2.TemplateSyntaxError):
             raise self._syntax_bug(trace.error)
         if trace.error:
-            if blamed := blame_for_error(trace.error, trace.reads):
-                name, reason = blamed
-                raise BadValues({name: self._describe_error(trace.error, reason)})
-            raise TemplateBug(self._describe_error(trace.error))
+            raise self._classify(trace.error, trace.reads)
         self._reject_unquoted_values(members)
         return trace.text
+
+    def _classify(self, error: Exception, reads: list[tuple[Tags, str]]) -> BadValues | TemplateBug:
+        """Return the error to report for an exception in the template. `reads` is as in `Trace`."""
+        if blamed := blame_for_error(error, reads):
+            name, reason = blamed
+            return BadValues({name: self._describe_error(error, reason)})
+        trees = self._environment.trees
+        frames = [frame for frame in extract_tb(error.__traceback__) if frame.filename in trees]
+        if reads and frames and isinstance(error, VALUE_ERRORS):
+            tags, key = reads[-1]
+            if key in tags_computed_with(trees[frames[-1].filename], frames[-1].lineno or 0):
+                if not tags.get(key):
+                    return BadValues({tags.member_name: self._describe_error(error, tags.describe_missing(key))})
+                return TemplateBug(self._describe_error(error, f"{error}; {tags.member_name} has {key}={tags[key]!r}"))
+        return TemplateBug(self._describe_error(error))
 
     def _trace(self, members: list[Record]) -> Trace:
         """Render the template once, and return what has happened."""
@@ -113,9 +94,9 @@ class Template:
     def _reject_unquoted_values(self, members: list[Record]) -> None:
         """Raise TemplateBug if a member fails a comparison only because tags are text, as in `m.tags.shard == 1`."""
         for path, tree in self._environment.trees.items():
-            for tag, value, line in _unquoted_values(tree):
+            for tag, value, line in unquoted_values(tree):
                 spellings = {text for member in members if (text := member["tags"].get(tag, "")).lower() == value}
-                if spellings and spellings.isdisjoint(_strings_in(tree)):  # A template may allow for both types.
+                if spellings and spellings.isdisjoint(strings_in(tree)):  # A template may allow for both types.
                     advice = f'write "{min(spellings)}"'
                     raise TemplateBug(f"{path}: the tag {tag} is text and never equals {value}; {advice} (line {line})")
 
@@ -157,7 +138,7 @@ class Template:
 
     def _reject_unknown_filters(self, tree: nodes.Template, path: str) -> None:
         """Raise TemplateBug for an unknown filter or test. Inside a condition, Jinja2 finds one only by running it."""
-        optional = _strings_in(tree)  # A template can ask whether one exists, as in `"name" is filter`.
+        optional = strings_in(tree)  # A template can ask whether one exists, as in `"name" is filter`.
         for kind, known in (nodes.Filter, self._environment.filters), (nodes.Test, self._environment.tests):
             for node in tree.find_all(kind):
                 if node.name not in known and node.name not in optional:
@@ -170,7 +151,7 @@ class Template:
         lines = [
             field.lineno
             for loop in environment.parse(environment.loader.get_source(environment, name)[0]).find_all(nodes.For)
-            if _yields_members(loop.iter) and isinstance(loop.target, nodes.Name)
+            if yields_members(loop.iter) and isinstance(loop.target, nodes.Name)
             for field in loop.find_all(nodes.Getattr)
             if field.attr == "service" and isinstance(field.node, nodes.Name) and field.node.name == loop.target.name
         ]

@@ -234,12 +234,15 @@ class SnapshotParser:
             self._note_damage("unrecognized snapshot line", line)
 
     def _note_damage(self, description: str, line: bytes) -> None:
-        self._restored.is_damaged = True
+        if line.strip():  # A blank line has replaced nothing.
+            self._restored.is_damaged = True
         self._restored.warn(f"{description}: {line[:100]!r}")
 
     def _parse_member(self, line: bytes, keyword: bytes, into: dict[bytes, bytes], out_of: dict[bytes, bytes]) -> None:
         """Parse a line with a name and an address. Store the member in `into`, and remove it from `out_of`."""
         name, space, address = line[len(keyword) :].rpartition(b" ")
+        if address != address.rstrip():  # An editor has changed the line ends, which makes the address unusable.
+            self._restored.is_damaged = True
         if not space:
             self._note_damage("snapshot line without address", line)
         elif len(line) > LINE_BYTES_MAX:

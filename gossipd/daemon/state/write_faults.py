@@ -33,9 +33,7 @@ def removal_fault(path: str) -> Fault:
 def damaged_snapshot_fault(path: str) -> Fault:
     """Return the fault of a node that has started with a damaged snapshot, and has not rejoined yet."""
     advice = advise(
-        "wait for a member to find it, or run:",
-        command("gossipctl join ADDRESS"),
-        "if it is meant to be alone, run:",
+        "wait for a member to find it, or use gossipctl join; only if it is meant to be alone, run:",
         command(f"rm {quote(path)}; systemctl restart gossipd"),
     )
     return Fault(TroubleCause.DISK, f"{path} is damaged, so this node may have forgotten its cluster", advice)

@@ -37,7 +37,7 @@ def test_the_causes_are_those_that_the_documentation_promises():
 @pytest.mark.parametrize(
     ("trait", "causes"),
     [
-        ("is_harmless", {"drained", "restart", "stranger"}),
+        ("is_harmless", {"drained", "left out", "restart", "stranger"}),
         ("cuts_off", CUTS_OFF),
         ("is_searching", {"seeds", "starting"}),
         (

@@ -61,7 +61,7 @@ def test_an_expression_has_its_value(expression, text):
         ("m.name | int(default=nothing)", TemplateBug, "'nothing' is undefined"),
         ("[1][nothing] is defined", TemplateBug, "'nothing' is undefined"),
         ("m.tags.rack", Rejected, 'web1 has no tag "rack"'),
-        ("{'db': 1}[m.tags.role]", TemplateBug, "'dict object' has no attribute 'web'"),
+        ("{'db': 1}[m.tags.role]", TemplateBug, "'dict object' has no attribute 'web'; web1 has role='web'"),
         ("m.get('role', 1)", TemplateBug, "there is no field 'role'; for a tag, write tags.role"),
         ("m.tags.rack == nothing", TemplateBug, "'nothing' is undefined"),
         ("not nothing", TemplateBug, "'nothing' is undefined"),

@@ -31,7 +31,7 @@ from gossipd.render.template import Template
 MEMBERS_SUFFIX = "members"
 EARLIER_SUFFIX = "service-name"  # Earlier versions recorded only the name of the service that the file listed.
 TAG_LENGTH_MIN = 4  # A shorter value, such as a number, may be in a text by chance, and so identifies no server.
-ON_PURPOSE = "to allow that, add --allow-empty"
+ON_PURPOSE = "to allow that, run it once with --allow-empty"
 
 _VOLATILE = dict.fromkeys(("since", "rtt_ms", "incarnation", "state", "reason"))  # These are not worth a new record.
 
@@ -60,14 +60,14 @@ class Safeguard:
         former = self._selected(self._recorded)
         if not by_check and self._has_servers(self._try_to_render(former), former):
             return
-        if lost := self._lost_servers(text):
+        if lost := self._lost_servers(text, selects_nobody=not (former or self._selection.records)):
             cause = self._selection.why_empty or next(iter(left_out.values()), f"{self._template.path} lists no member")
             raise Rejected(f"it would lose {names_in_sentence(lost)} ({ON_PURPOSE}), because {cause}")
 
     def record(self, text: str) -> None:
-        """Record the members of the installed `text`, if it has servers. Raises Rejected or OSError."""
+        """Record the members of the installed `text`, if it depends on them. Raises Rejected or OSError."""
         members = self._selection.records
-        if not self._has_servers(text, members):
+        if text == self._fixed_text:
             replace_state_file(self._record_path, None)
         elif [member | _VOLATILE for member in members] != [member | _VOLATILE for member in self._recorded]:
             replace_state_file(self._record_path, json.dumps(members).encode(), mode=0o600)
@@ -91,7 +91,7 @@ class Safeguard:
         service = self._arguments.service()
         return [member for member in members if not service or service in services_in(member["tags"])]
 
-    def _lost_servers(self, text: str) -> set[str]:
+    def _lost_servers(self, text: str, selects_nobody: bool) -> set[str]:
         """Return the names of the servers that `text` no longer has, although they could get traffic."""
         service = self._arguments.service()
         if service == read_text(self._earlier_path).strip() != "" and not providers_of(
@@ -101,7 +101,10 @@ class Safeguard:
         with connect(self._arguments) as client:
             usable = [member for member in client.members() if self._could_serve(member)]
         if self._recorded:
-            return {member.name for member in usable}.intersection(_servers_in(self._before, text, self._recorded))
+            lost = set(_servers_in(self._before, text, self._recorded))
+            if selects_nobody and not lost:  # The text names its servers in a way that is not recognized.
+                lost = {member["name"] for member in self._recorded}
+            return lost.intersection(member.name for member in usable)
         return members_in_text(self._before, usable) - members_in_text(text, usable)
 
     def _could_serve(self, member: Member) -> bool:

@@ -177,7 +177,7 @@ def restarted(bench: SerfBench, name: str = "me") -> SerfBench:
 )
 @pytest.mark.parametrize("before", ["nothing", "a restart", "a second clone", "a peer far ahead dials"])
 def test_a_snapshot_of_another_node_replays_nothing(image, before):
-    bench = SerfBench(restored=replay(image))
+    bench = SerfBench(restored=replay(image + b"clock: 0\n"))
     if before == "a restart":
         bench = restarted(bench)
     elif before == "a second clone":

@@ -30,9 +30,10 @@ def test_a_snapshot_is_damaged_wherever_it_is_cut_off_or_has_a_hole(tmp_path):
     for at in range(len(SNAPSHOT)):
         assert is_damaged(tmp_path / "s", SNAPSHOT[:at])
         assert is_damaged(tmp_path / "s", SNAPSHOT[:at] + bytes(40) + SNAPSHOT[at + 40 :])
+    assert is_damaged(tmp_path / "s", SNAPSHOT.replace(b":1\n", b":1\r\n"))
 
 
-@pytest.mark.parametrize("content", [SNAPSHOT, SNAPSHOT + b"leave\n# later: x\n", b"alive: serf 192.0.2.1:1\n"])
+@pytest.mark.parametrize("content", [SNAPSHOT, SNAPSHOT + b"leave\n# later: x\n\n", b"alive: serf 192.0.2.1:1\n"])
 def test_a_whole_snapshot_is_not_damaged(tmp_path, content):
     assert not is_damaged(tmp_path / "s", content)
 

@@ -66,7 +66,7 @@ def act_as_serf(world: World, node: str) -> None:
     """Make a node ignore the names in requests, as Serf's agents and earlier versions of gossipd do."""
     responder = world.hosts[node].core.serf.responder
     receive = responder.receive
-    responder.receive = lambda query, now, out: receive(replace(query, forget=b""), now, out)
+    responder.receive = lambda query, *rest: receive(replace(query, forget=b""), *rest)
 
 
 def finish(world: World, id: int, within_s: float) -> ForgetManyOutcome:
@@ -103,9 +103,9 @@ def test_a_node_that_has_confirmed_only_some_requests_is_verified_by_its_list():
     receive = responder.receive
     blocks = []
 
-    def apply_only_the_first(query, now, out):
+    def apply_only_the_first(query, *rest):
         blocks.append(query.forget)
-        return receive(query if query.forget == blocks[0] else replace(query, forget=b""), now, out)
+        return receive(query if query.forget == blocks[0] else replace(query, forget=b""), *rest)
 
     responder.receive = apply_only_the_first
     assert forget(world, names, 10.0) == ForgetManyOutcome(confirmed=NODES)

@@ -49,6 +49,9 @@ def test_a_check_that_fails_for_a_while_costs_no_server(render, tmp_path, failur
         "{{ m.tags.city | replace(' ', '_') }}{{ ' ' if m.tags.city == 'New York' and not m.tags.backup }}",
         "{% set end = ';' %}{{ end if loop.last }}",
         "{{ 1 if m.tags.shard == 1 }}",
+        "{{ 1 if m.tags.get('shard') == 1 }}",
+        "{{ members[9].name if not m.tags.backup }}",
+        "{{ {'1': 1, '3': 3}[m.tags.x] }}",
         "{{ 1 if m.tags['x'] in [2, 7] }}",
         "{{ 1 if m.tags.backup == true }}",
     ],
@@ -60,7 +63,13 @@ def test_an_error_of_the_template_keeps_the_file_and_names_the_line(render, line
 
 
 @pytest.mark.parametrize(
-    "line", ["{{ '' if m.tags.shard in [1, '1'] }}", "{{ '' if m.tags.shard == 2 }}", "{{ 1 | uper if m.tags.never }}"]
+    "line",
+    [
+        "{{ '' if m.tags.shard in [1, '1'] }}",
+        "{{ '' if m.tags.shard == 2 }}",
+        "{{ '' if m.tags.x == 1 or m.tags.x | int == 1 }}",
+        "{{ 1 | uper if m.tags.never }}",
+    ],
 )
 def test_a_doubtful_template_that_gives_the_right_file_works(render, line):
     assert render(each(line)) == (0, "", ALL)
@@ -70,6 +79,9 @@ def test_a_doubtful_template_that_gives_the_right_file_works(render, line):
     ("expression", "value"),
     [
         *((use, None) for use in ("x", "x | upper", "x.upper()", "[x] | tojson", "x + 'a'", "x in 'ab'", "x[0]")),
+        *(("m.tags.x | first", value) for value in (None, "")),
+        ("6 // m.tags.x | int", None),
+        ("{'1': 1, '3': 3}[m.tags.get('x')]", None),
         ("'%(x)s' % m.tags", None),
         ("m.tags.get('x') + 'a'", None),
         ("{'1': 1, '3': 3}[x]", None),
@@ -121,10 +133,11 @@ def test_a_slip_drops_all_servers_only_on_purpose(render, members, tmp_path, tem
     assert code == 0 and "web" not in text and render(template, *options)[0] == 0
 
 
-@pytest.mark.parametrize("server", ["{{ m.host }}:80", "srv_{{ m.name | upper }}.example.org"])
+@pytest.mark.parametrize("server", ["{{ m.host }}:80", "{{ m.name }}db", "srv_{{ m.name | upper }}.example.org"])
 def test_servers_are_recognized_however_they_are_written(render, server):
     before = render(each(server=server))[2]
     assert render(each(server=server), "--tag", "rol=web")[::2] == (1, before)
+    assert "db" in server or render(each(server=server, condition="m.tags.rol"))[::2] == (1, before)
 
 
 @pytest.mark.parametrize(("length", "code"), [(TAG_LENGTH_MIN, 1), (TAG_LENGTH_MIN - 1, 0)])

@@ -22,6 +22,7 @@ LEVELS = {
     "disk": (WARNING, WARNING),
     "down": (WARNING, WARNING),
     "drained": (OK, OK),
+    "left out": (OK, OK),
     "flapping": (WARNING, WARNING),
     "handler": (WARNING, WARNING),
     "isolated": (CRITICAL, WARNING),
