@@ -23,6 +23,7 @@ ALLOWED_LATE_IMPORTS = {
     ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_signers"),
     ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_templates"),
     ("gossipd.daemon.system.systemd", "sdnotify"),
+    ("gossipd.render.validation", "gossipd.render.environment"),
     ("gossipd.render.validation", "gossipd.render.template"),
     ("gossipd.serfcli.agent.main", "gossipd.serfcli.agent.frontend"),
     # The only version of cryptography that needs this module loads it together with the ciphers.
