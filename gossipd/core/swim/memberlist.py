@@ -15,7 +15,7 @@ from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.delegate import Delegate
 from gossipd.core.swim.exchanges import Exchanges
 from gossipd.core.swim.gossiper import Gossiper
-from gossipd.core.swim.outbox import PART_BYTES, Outbox
+from gossipd.core.swim.outbox import Outbox
 from gossipd.core.swim.pings import PingResult
 from gossipd.core.swim.prober import Prober
 from gossipd.core.swim.push_pull import JoinDone, PushPulls
@@ -100,7 +100,7 @@ class Memberlist:
     @property
     def gossip_bytes_max(self) -> int:
         """The size of the longest user message that may be broadcast."""
-        return max(self.outbox.packet_room - PART_BYTES, GOSSIP_BYTES_MIN) - len(_USER_TYPE)
+        return max(self.outbox.message_bytes_max, GOSSIP_BYTES_MIN) - len(_USER_TYPE)
 
     def new_queue(self, limit: Callable[[], int]) -> BroadcastQueue:
         """Return a new queue for user messages, which sends somewhat more copies than memberlist's `limit`."""

@@ -7,6 +7,7 @@ import pytest
 from gossipd.core.swim.outbox import COMPOUND_BYTES, PART_BYTES, PARTS_MAX
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import HAS_CRC, USER, Nack, User
+from gossipd.core.wire.packet import CRC_BYTES
 from tests.support.swim import NON_MEMBER, Bench, alive
 
 HINTS = Nack(0, hints=b"hints")
@@ -25,12 +26,43 @@ def part_counts(bench: Bench) -> list[int]:
 @pytest.mark.parametrize(("excess", "packets"), [(0, 2), (1, 4)])
 def test_packets_are_filled_up_to_the_configured_size_and_no_further(settings, excess: int, packets: int) -> None:
     bench = Bench(packet_bytes=500, **settings)
-    bench.states.on_alive(alive("bea", vsn=bytes([1, 4, 2, 2, 5, 5])), None, 0.0, [])  # It gets no checksum.
+    bench.add("bea")
     outbox = bench.memberlist.outbox
     parts = [part(100 + excess), part(outbox.packet_room - 100)] * 2
     outbox.send_many([parts], bench.member("bea"), bench.out)
     assert len(bench.out) == packets
     assert excess or [len(packet.data) for packet in bench.out] == [500, 500]
+
+
+@pytest.mark.parametrize("settings", [{}, {"cluster": "shop"}, {"label": "blue"}], ids=str)
+@pytest.mark.parametrize("way", ["send", "send_many", "send_alone"])
+def test_no_way_of_sending_exceeds_the_packet_size_or_loses_a_message(settings, way: str) -> None:
+    sizes = []
+    for size in range(350, 400):
+        bench = Bench(packet_bytes=500, **settings)
+        (member,) = bench.add(NON_MEMBER[0])  # With this name, it gets checksums whichever way is used.
+        outbox = bench.memberlist.outbox
+        bench.users.add(part(size, 1), 0.0, eager=False)
+        if way == "send":
+            outbox.send(part(100), NON_MEMBER, 1.0, bench.out)
+        elif way == "send_many":
+            outbox.send_many([[part(100)]], member, bench.out, fill_at=1.0)
+        else:
+            outbox.send_alone([part(100), part(size, 1)], NON_MEMBER, member, bench.out)
+            assert [message.payload[0] for message in bench.sent(User)] == [0, 1]
+        sizes += [len(packet.data) for packet in bench.out]
+    assert max(sizes) == 500
+
+
+@pytest.mark.parametrize("settings", [{}, {"cluster": "shop"}, {"label": "blue"}], ids=str)
+@pytest.mark.parametrize(("spare", "has_checksum"), [(0, False), (CRC_BYTES, True)])
+def test_the_longest_message_does_without_the_checksum(settings, spare: int, has_checksum: bool) -> None:
+    bench = Bench(packet_bytes=500, **settings)
+    (bea,) = bench.add("bea")
+    outbox = bench.memberlist.outbox
+    outbox.send_many([[part(PART_BYTES + outbox.message_bytes_max - spare)]], bea, bench.out, fill_at=1.0)
+    (packet,) = bench.out
+    assert len(packet.data) <= 500 and (packet.data[len(bench.envelope.label_header)] == HAS_CRC) == has_checksum
 
 
 def test_short_messages_are_split_into_packets_that_old_peers_can_read() -> None:
@@ -63,7 +95,7 @@ def test_hints_are_added_only_if_the_broadcasts_of_all_queues_leave_room(excess:
     bench.memberlist.outbox.set_hints(HINTS.hints)
     bench.states.queue.add(part(100, 1), 0.0, eager=False)
     bench.users.add(part(100, 2), 0.0, eager=False)
-    rest = 300 - COMPOUND_BYTES - PART_BYTES - len(encode(HINTS))
+    rest = 300 - CRC_BYTES - COMPOUND_BYTES - PART_BYTES - len(encode(HINTS))
     bench.memberlist.outbox.send(part(rest + excess), NON_MEMBER, 1.0, bench.out)
     assert [message.payload[0] for message in bench.sent(User)] == [0, 1, 2] and bench.sent(Nack) == hints
 
@@ -114,5 +146,5 @@ def test_every_piggybacked_broadcast_takes_room_from_those_of_later_queues(exces
     for number in (1, 2):
         bench.states.queue.add(part(100, number), 0.0, eager=False)
     bench.users.add(part(100 + excess, 3), 0.0, eager=False)
-    bench.memberlist.outbox.send_many([[part(200 - COMPOUND_BYTES)]], bea, bench.out, fill_at=1.0)
+    bench.memberlist.outbox.send_many([[part(200 - CRC_BYTES - COMPOUND_BYTES)]], bea, bench.out, fill_at=1.0)
     assert part_counts(bench) == [parts]
