@@ -59,7 +59,8 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
             "packet_bytes",
             Integer(PACKET_BYTES_MIN, DATAGRAM_BYTES_MAX, "bytes"),
             "The maximum size of an outgoing UDP packet, not counting the IP and UDP headers. Use 1232 if a link, "
-            "such as a tunnel, carries only 1280 bytes.",
+            "such as a tunnel, carries only 1280 bytes. A single message is never split, so keep the size limits of "
+            "events, queries and responses below this one.",
         ),
         "compression": _swim(
             "compress", Boolean(), "Compress outgoing messages. Compressed incoming messages are always accepted."
@@ -195,7 +196,10 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
             "The grace period before a member that is suspected because of a closed port is declared failed.",
         ),
         "verify_suspicions": _swim(
-            "verify_suspicions", Boolean(), "When a member is suspected, have a few other members probe it too."
+            "verify_suspicions",
+            Boolean(),
+            "When a member is suspected, have a few other members probe it too. Ping a member that is reported as "
+            "failed without having been suspected, and ignore the report if it responds.",
         ),
         "silence_checks": _swim(
             "silence_checks",

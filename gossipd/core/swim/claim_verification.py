@@ -1,7 +1,7 @@
 """Verifies claims about members that would do serious harm if they were forged.
 
 A *claim* is an alive, suspect or dead message, or an entry in a push/pull. memberlist believes every claim whose
-incarnation is high enough. gossipd holds back four kinds, and first asks the node that the claim is about:
+incarnation is high enough. gossipd holds back five kinds, and first asks the node that the claim is about:
 
 * **A new member** must acknowledge a ping. Otherwise forged alive messages could fill the member table and the probe
   schedule, and make every node send packets to an arbitrary host. The ack also proves that the new member is not in
@@ -13,6 +13,8 @@ incarnation is high enough. gossipd holds back four kinds, and first asks the no
   incarnation near the maximum could never be refuted.
 * **A leave message** is forwarded to the member twice, and takes effect unless the member refutes it within half a
   probe timeout. An ack would prove nothing here, because a leaving member still responds for a while.
+* **A dead message that no suspicion has preceded** was probably made on the other side of a partition that has just
+  healed. It is forwarded to the member with a ping, and takes effect only if the member does not acknowledge.
 
 Pings have random sequence numbers and push/pulls use TCP, so a forger who cannot see the traffic cannot fake the
 result. Repeated pings and push/pulls are rate-limited, so a flood of forged claims causes little extra traffic.
@@ -51,6 +53,8 @@ TRUSTED_AT_ONCE = 512
 """The burst size of that rate limit. It is large enough for a whole cluster that starts at once."""
 OLD_ADDRESS_PINGS = 3
 """The number of pings to a member's old address, so that a single lost packet does not give its name away."""
+DEATH_PINGS = 3
+"""The number of pings, within one probe timeout, to a member that is reported dead without a preceding suspicion."""
 VERIFY_SPREAD_S = 0.02
 """The longest random delay before a verifying push/pull, per member of the cluster. All members receive a claim at
 about the same time, and must not all connect at once."""
@@ -102,6 +106,8 @@ class ClaimVerifier:
         # The would-be members that acknowledged no ping, by name: their address, and when that first happened.
         self.unanswered: dict[str, tuple[Address, float]] = {}
         self._pending_moves: set[str] = set()  # The names whose old address is being pinged.
+        # The newest dead message about each member that is being pinged because of one, with its source.
+        self._pending_deaths: dict[str, tuple[Dead, Address | None]] = {}
         self._pending_leaves: dict[str, _PendingLeave] = {}
         self._timers: TimerQueue[FetchTimer | LeaveTimer] = TimerQueue()
         self._retry_budget = TokenBucket(RETRIES_PER_S, RETRY_BURST)
@@ -311,22 +317,47 @@ class ClaimVerifier:
 
         suspect = Suspect(member.incarnation, member.name, self._config.name)
         timeout_s = max(self._config.probe_interval_s, self._config.probe_timeout_s)
-        self._prober.pings.send(member.name, member.address, timeout_s, on_result, now, out, suspect=suspect)
+        self._prober.pings.send(member.name, member.address, timeout_s, on_result, now, out, claim=suspect)
 
     def on_dead(self, dead: Dead, source: Address | None, now: float, out: list[Effect]) -> None:
         """Apply a dead message, unless its incarnation is far from the known one.
 
-        The leave message of another member that is up is held back, to give that member a chance to refute it.
+        The leave message of another member that is up is held back, to give that member a chance to refute it. So is a
+        dead message that no suspicion has preceded.
         """
         if self._reject_if_far_off(dead, now, out):
             return
         member = self._states.members.get(dead.node)
         is_leave = dead.source == dead.node
-        if not is_leave or member is None or member is self._states.local or member.state > SUSPECT:
+        if member is None or member is self._states.local or not member.is_up or dead.incarnation < member.incarnation:
             self._states.on_dead(dead, source, now, out)
-        elif member.incarnation <= dead.incarnation and not self._is_leave_pending(dead):
+        elif not is_leave:
+            self._verify_death(member, dead, source, now, out)
+        elif not self._is_leave_pending(dead):
             self._pending_leaves[member.name] = _PendingLeave(dead, source)
             self._forward_leave(member, dead, now, out)
+
+    def _verify_death(self, member: Member, dead: Dead, source: Address | None, now: float, out: list[Effect]) -> None:
+        """Apply a dead message if the member has had time to refute a suspicion, or else if it acknowledges no ping."""
+
+        def on_result(result: PingResult, now: float, out: list[Effect]) -> None:
+            newest, sender = self._pending_deaths.pop(member.name)
+            if result is not PingResult.ACKED:
+                self._states.on_dead(newest, sender, now, out)
+
+        is_same_suspicion = member.state == SUSPECT and member.incarnation == dead.incarnation
+        is_expected = is_same_suspicion and now >= member.changed + self._config.probe_interval_s
+        pending = self._pending_deaths.get(member.name)
+        if is_expected or not self._config.verify_suspicions:
+            self._states.on_dead(dead, source, now, out)
+        elif pending is None:
+            self._pending_deaths[member.name] = (dead, source)
+            timeout_s = self._config.probe_timeout_s / DEATH_PINGS
+            self._prober.pings.send(
+                member.name, member.address, timeout_s, on_result, now, out, claim=dead, attempts=DEATH_PINGS
+            )
+        elif dead.incarnation > pending[0].incarnation:
+            self._pending_deaths[member.name] = (dead, source)
 
     def _is_leave_pending(self, dead: Dead) -> bool:
         """Return True if this leave message, or a later one of the same member, is already being verified."""

@@ -9,6 +9,7 @@ import pytest
 from gossipd.core.addresses import pack_ip, unpack_ip
 from gossipd.core.effects import Effect, Rejected
 from gossipd.core.swim.claim_verification import (
+    DEATH_PINGS,
     NEW_MEMBER_PINGS,
     OLD_ADDRESS_PINGS,
     RETRY_BURST,
@@ -524,8 +525,61 @@ def test_claims_about_this_node_are_refuted_at_once(incarnation: int) -> None:
         assert (bench.states.local.incarnation, bench.states.local.meta) == (incarnation + 1, b"")
 
 
-def test_a_death_that_another_node_declares_applies_at_once_and_later_claims_cause_no_ping() -> None:
+@pytest.mark.parametrize(("acknowledges", "state"), [(True, ALIVE), (False, DEAD)])
+def test_a_death_without_a_suspicion_applies_only_if_the_member_acknowledges_no_ping(
+    acknowledges: bool, state: MemberState
+) -> None:
     bench = ClaimBench()
+    bench.receive(Dead(1, "bea", "cal"))
+    assert bench.bea.state == ALIVE and bench.sent(Dead, bench.bea.address) == [Dead(1, "bea", "cal")]
+    if acknowledges:
+        bench.acknowledge_last_ping(bench.bea.address, 10.1)
+    bench.run(10.6)
+    assert bench.bea.state == state
+
+
+def test_the_ack_of_the_last_ping_still_cancels_a_death_and_copies_of_the_message_cause_no_pings() -> None:
+    bench = ClaimBench()
+    for _ in range(5):
+        bench.receive(Dead(1, "bea", "cal"))
+    bench.run(10.49)
+    assert len(bench.sent(Ping, bench.bea.address)) == DEATH_PINGS == 3
+    bench.acknowledge_last_ping(bench.bea.address, 10.49)
+    bench.run(20.0)
+    assert bench.bea.state == ALIVE and not bench.sent(Dead, bench.member("cal").address)
+
+
+@pytest.mark.parametrize(("suspect_for_s", "incarnation"), [(999.0, 1), (1000.0, 2)])
+def test_a_death_is_verified_if_the_suspicion_is_recent_or_of_an_earlier_incarnation(suspect_for_s, incarnation):
+    bench = ClaimBench()
+    bench.bea.set_state(SUSPECT, 10.0 - suspect_for_s, "")
+    bench.receive(Dead(incarnation, "bea", "cal"))
+    assert bench.bea.state == SUSPECT
+    bench.run(10.6)
+    assert bench.bea.state == DEAD
+
+
+@pytest.mark.parametrize(("deaths", "state"), [([], ALIVE), ([2], DEAD), ([3, 2], DEAD)])
+def test_a_refutation_during_the_pings_cancels_only_the_deaths_before_it(deaths: list[int], state: MemberState):
+    bench = ClaimBench()
+    bench.receive(Dead(1, "bea", "cal"))
+    bench.receive(alive("bea", 2))
+    for incarnation in deaths:
+        bench.receive(Dead(incarnation, "bea", "cal"))
+    bench.run(10.6)
+    assert (bench.bea.state, bench.bea.incarnation) == (state, max(deaths, default=2))
+
+
+def test_without_verify_suspicions_a_death_applies_at_once() -> None:
+    bench = ClaimBench()
+    bench.config.verify_suspicions = False
+    bench.receive(Dead(1, "bea", "cal"))
+    assert bench.bea.state == DEAD
+
+
+def test_the_death_of_a_suspect_member_applies_at_once_and_later_claims_cause_no_ping() -> None:
+    bench = ClaimBench()
+    bench.bea.set_state(SUSPECT, 10.0 - bench.config.probe_interval_s, "")
     bench.receive(Dead(1, "bea", "cal"))
     assert bench.bea.state == DEAD
     bench.receive(Dead(1, "bea", "bea"))
