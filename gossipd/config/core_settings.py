@@ -199,7 +199,8 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
             "verify_suspicions",
             Boolean(),
             "When a member is suspected, have a few other members probe it too. Ping a member that is reported as "
-            "failed without having been suspected, and ignore the report if it responds.",
+            "failed without having been suspected, and ignore the report if it responds. Ask other members for "
+            "what this node may have missed: the outcome of a suspicion, or the changes during an outage.",
         ),
         "silence_checks": _swim(
             "silence_checks",

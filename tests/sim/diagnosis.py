@@ -86,7 +86,7 @@ class CheckCosts:
 
     def _observe(self, host: Host) -> None:
         listeners = host.core.prober.tick_listeners
-        (tick,) = listeners
+        tick = listeners[-1]  # The diagnosis is constructed last.
 
         def counting_tick(now: float, out: list[Effect]) -> None:
             before = len(out)
@@ -97,7 +97,7 @@ class CheckCosts:
                     for name in (host.name, self._names[effect.to]):
                         self.packets[name, int(now / WINDOW_S)] += packets
 
-        listeners[0] = counting_tick
+        listeners[-1] = counting_tick
 
 
 def check_costs(run: Run) -> None:

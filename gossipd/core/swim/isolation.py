@@ -47,6 +47,8 @@ class Isolation:
 
     def on_response(self, now: float, out: list[Effect]) -> None:
         """End the search and any isolation, because a member responded to a ping or to an indirect ping request."""
+        if self._next_round < inf:
+            self._states.on_was_unreachable(now)
         self._last_response = now
         self._next_round = inf
         if self.isolated:

@@ -16,6 +16,7 @@ from gossipd.core.swim.delegate import Delegate
 from gossipd.core.swim.exchanges import Exchanges
 from gossipd.core.swim.gossiper import Gossiper
 from gossipd.core.swim.outbox import Outbox
+from gossipd.core.swim.outcomes import Outcomes
 from gossipd.core.swim.pings import PingResult
 from gossipd.core.swim.prober import Prober
 from gossipd.core.swim.push_pull import JoinDone, PushPulls
@@ -53,11 +54,17 @@ class Memberlist:
     def __init__(self, config: SwimConfig, envelope: Envelope, rng: Random) -> None:
         self.config = config
         self.states = MemberStates(
-            config, rng, on_suspected_by_other=self._verify_suspicion, on_last_chance=self._send_last_chance
+            config,
+            rng,
+            on_suspected_by_other=self._verify_suspicion,
+            on_last_chance=self._send_last_chance,
+            on_was_unreachable=self._catch_up,
         )
         self.exchanges = Exchanges()
         self.outbox = Outbox(config, envelope, self.states.members, [self.states.queue])
         self.prober = Prober(config, self.states, self.outbox, self.exchanges, rng, self._fetch_own_entry)
+        self.outcomes = Outcomes(config, self.states, self.outbox)
+        self.prober.tick_listeners.append(self.outcomes.ask)
         self.claim_verifier = ClaimVerifier(
             config, self.states, self.prober, rng, fetch_own_entry=self._fetch_own_entry
         )
@@ -80,6 +87,10 @@ class Memberlist:
     def _send_last_chance(self, member: Member, now: float, out: list[Effect]) -> None:
         """Let the claim verifier ping a suspect member, before it is declared dead."""
         self.claim_verifier.ping_suspect(member, now, out)
+
+    def _catch_up(self, now: float) -> None:
+        """Let the gossiper fetch what this node has missed while it was unreachable."""
+        self.gossiper.catch_up(now)
 
     def _fetch_own_entry(self, to: Address, now: float, out: list[Effect]) -> None:
         """Start the push/pull that asks the member at `to` for its entry about itself."""

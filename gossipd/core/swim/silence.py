@@ -12,11 +12,13 @@ machine silent, the member is declared dead. With the default settings:
 A link may therefore be down for 3 s. A follow-up counts only if helpers respond, because their nacks show that this
 node's own link works. In a cluster of two there are no helpers, and it does not matter which end of the link failed.
 
+Machines often fail together. If some helpers respond to a follow-up and others do not, the fault is with the latter, so
+they are probed at once. The more machines are lost, the more follow-ups run, and the sooner the rest are found.
+
 The follow-ups end, and leave the decision to the suspicion timeout, as soon as there is a reason for doubt:
 
 * The member shows a sign of life, such as a ping or a late ack, or its kernel refuses a packet.
 * The member has had to refute a claim recently, which suggests a bad link.
-* Several members are suspect at once, which suggests a network fault that may soon be over.
 * This process has stalled, or cannot send.
 * The member has announced a restart.
 """
@@ -37,8 +39,6 @@ NACKS_NEEDED = 2
 """A follow-up counts if this many helpers sent a nack, or as many as the cluster has and `indirect_checks` allows."""
 ATTEMPTS_PER_FOLLOW_UP = 2
 """Follow-ups that got too few nacks are repeated, until this many times `silence_checks` have been made in all."""
-SUSPECTS_MAX = 2
-"""No member is declared dead early while more members than this are suspect."""
 
 
 class SilenceResult(Enum):
@@ -85,7 +85,6 @@ def _is_in_doubt(probe: Probe, states: MemberStates, now: float) -> bool:
         or probe.incarnation != member.incarnation
         or not probe.found_silence
         or history.has_refuted_recently(member.name, now)
-        or len(states.suspicions) > SUSPECTS_MAX
         or history.has_just_stalled(now)
         or now < member.back_by
     )

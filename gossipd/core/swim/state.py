@@ -78,6 +78,7 @@ class MemberStates:
 
     `on_suspected_by_other` is called when another node's message makes a member suspect. `on_last_chance` is called
     when a suspect member's last chance begins (suspicion.py). If the member acknowledges, `spare` must be called.
+    `on_was_unreachable` is called with the time when this node learns that it may have missed messages.
 
     The delegate is constructed after this object, so `start` binds it and creates the local member. Until then, using
     `delegate` or `local` raises an exception.
@@ -86,11 +87,18 @@ class MemberStates:
     local: Member
 
     def __init__(
-        self, config: SwimConfig, rng: Random, *, on_suspected_by_other: MemberCallback, on_last_chance: MemberCallback
+        self,
+        config: SwimConfig,
+        rng: Random,
+        *,
+        on_suspected_by_other: MemberCallback,
+        on_last_chance: MemberCallback,
+        on_was_unreachable: Callable[[float], None],
     ) -> None:
         self.config = config
         self.on_suspected_by_other = on_suspected_by_other
         self.on_last_chance = on_last_chance
+        self.on_was_unreachable = on_was_unreachable
         self.guard = Guard()  # This surrounds all work that input from peers causes.
         self.members = MemberTable(rng)
         self.queue = BroadcastQueue(self._retransmit_limit, config.eager_delays_s if config.eager else ())
@@ -536,6 +544,8 @@ class MemberStates:
         self.local.incarnation = self.incarnation
         self.change_health(+1)
         out.append(self._refutation_notice(claim))
+        if not isinstance(claim, Alive):
+            self.on_was_unreachable(now)
         self._broadcast(self.local, encode(self.own_alive()), now, source=None)
 
     def _refutation_notice(self, claim: Alive | Suspect | Dead) -> Notice:

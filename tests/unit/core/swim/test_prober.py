@@ -793,14 +793,37 @@ def test_a_sequence_number_that_is_in_use_is_not_drawn_again(monkeypatch: pytest
     assert [ping.seq for ping in bench.sent(Ping)] == [0x70000000, 0x80000000, 0x90000000]
 
 
-def test_a_helper_sends_its_nack_after_four_fifths_of_the_timeout_to_the_port_that_the_request_names() -> None:
+def test_a_helper_sends_its_nack_after_half_of_the_timeout_to_the_port_that_the_request_names() -> None:
     bench = Bench(probe_interval_s=0)
     (bea,) = bench.add("bea")
     request = IndirectPing(9, bea.addr, bea.port, "bea", True, bytes(15) + b"\x01", 7000, "cal")
     bench.prober.on_indirect_ping(request, ("::1", 40000), 1.0, bench.out)
-    assert bench.prober.next_deadline() == 1.4
-    advance_to(bench, 1.4)
+    assert bench.prober.next_deadline() == 1.25
+    advance_to(bench, 2.0)
     assert bench.packets()[1:] == [(("::1", 7000), Nack(9))]
+
+
+@pytest.mark.parametrize(
+    ("is_refused", "at", "expected"),
+    [
+        (False, 1.24, [Ack(9)]),
+        (False, 1.49, [Nack(9), Ack(9)]),
+        (False, 1.51, [Nack(9)]),
+        (True, 1.24, [Nack(9, refused=True)]),
+        (True, 1.49, [Nack(9), Nack(9, refused=True)]),
+    ],
+)
+def test_a_helper_passes_on_an_ack_or_a_refusal_for_the_whole_timeout(is_refused: bool, at: float, expected) -> None:
+    bench = Bench(probe_interval_s=0)
+    (bea,) = bench.add("bea")
+    indirect(bench, bea)
+    advance_to(bench, at)
+    if is_refused:
+        bench.prober.pings.on_port_refused(bea.address, at, bench.out)
+    else:
+        bench.prober.on_ack(Ack(bench.sent(Ping)[0].seq), bea.address, at, bench.out)
+    advance_to(bench, 3.0)
+    assert [message for _, message in bench.packets(NON_MEMBER)] == expected
 
 
 @pytest.mark.parametrize(("interval_s", "next_tick"), [(0.25, 10.25), (5.0, 11.0)])

@@ -11,7 +11,7 @@ from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.config import PROFILES
 from gossipd.core.swim.prober import TICK, ProberTimer
-from gossipd.core.swim.silence import ATTEMPTS_PER_FOLLOW_UP, PINGS_PER_FOLLOW_UP, SUSPECTS_MAX
+from gossipd.core.swim.silence import ATTEMPTS_PER_FOLLOW_UP, PINGS_PER_FOLLOW_UP
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT
 from gossipd.core.wire.messages import Ack, IndirectPing, Nack, Ping, Suspect
 from tests.support.swim import NON_MEMBER, Bench, alive, decode_part
@@ -95,6 +95,7 @@ def test_the_wan_profile_has_no_follow_ups():
 
 def test_follow_ups_with_too_few_nacks_are_repeated_a_limited_number_of_times():
     silent = SilentMember(nacks=1)
+    silent.bench.prober.verify = lambda *_: None  # Otherwise the silent helpers would be probed too.
     silent.run(20.0)
     assert silent.bea.state == SUSPECT and silent.connections == 1 + ATTEMPTS_PER_FOLLOW_UP * 4
 
@@ -151,11 +152,40 @@ def test_no_follow_up_follows_if_the_member_has_acknowledged_during_the_suspicio
     assert silent.bea.state == SUSPECT and silent.connections == 1
 
 
-def test_as_many_machines_as_may_be_suspect_are_followed_up_at_the_same_time():
+def test_several_machines_are_followed_up_at_the_same_time():
     silent = SilentMember()
-    silent.bench.prober.verify(silent.bench.member("cal"), 0.0, silent.bench.out)
+    for name in ("cal", "dan"):
+        silent.bench.prober.verify(silent.bench.member(name), 0.0, silent.bench.out)
     silent.run(3.21)
-    assert [member.state for member in silent.bench.states.members].count(DEAD) == SUSPECTS_MAX
+    assert [member.state for member in silent.bench.states.members].count(DEAD) == 3
+
+
+@pytest.mark.parametrize(
+    ("settings", "probed"), [({"nacks": 2}, 1), ({"nacks": 3}, 0), ({"nacks": 2, "silence_checks": 0}, 0)]
+)
+def test_a_helper_that_is_silent_in_a_follow_up_is_probed_at_once(settings, probed: int):
+    silent = SilentMember(**settings)
+    verified = []
+    silent.bench.prober.verify = lambda member, now, out: verified.append(member)
+    silent.run(1.54)
+    health = silent.bench.states.health
+    expected = [
+        helper
+        for probe in silent.bench.prober._probes.values()
+        for address, helper in probe.helpers.items()
+        if address not in probe.nacked_by
+    ]
+    silent.run(1.56)
+    assert verified == expected and len(verified) == probed
+    assert silent.bench.states.health == health - probed
+
+
+def test_no_helper_is_probed_if_none_responds_because_the_fault_may_be_here():
+    silent = SilentMember()
+    silent.run(0.99)
+    silent.nacks = 0
+    silent.run(10.0)
+    assert silent.connections == 2
 
 
 def late_ack(silent: SilentMember, now: float) -> None:
@@ -183,16 +213,11 @@ def stall(silent: SilentMember, now: float) -> None:
     silent.bench.states.probe_history.note_timer_delay(1.0, now)
 
 
-def more_suspects(silent: SilentMember, now: float) -> None:
-    for name in OTHERS[:SUSPECTS_MAX]:
-        silent.bench.states.on_suspect(Suspect(1, name, "fay"), NON_MEMBER, now, [])
-
-
 def announced_restart(silent: SilentMember, now: float) -> None:
     silent.bea.back_by = now + 6.0
 
 
-@pytest.mark.parametrize("doubt", [late_ack, ack, ping, refusal, send_error, stall, more_suspects, announced_restart])
+@pytest.mark.parametrize("doubt", [late_ack, ack, ping, refusal, send_error, stall, announced_restart])
 def test_any_doubt_in_the_last_follow_up_leaves_the_decision_to_the_suspicion_timeout(
     doubt: Callable[[SilentMember, float], None],
 ):
