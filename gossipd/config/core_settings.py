@@ -18,6 +18,7 @@ PACKET_BYTES_MIN = 1232
 With the IP and UDP headers, such a packet fills the 1280 bytes that every IPv6 link carries. It has room for an alive
 message with all tags.
 """
+_NEVER_SPLIT = "A message is never split, so a limit above network.packet_size allows larger packets."
 LABEL_BYTES_MAX = 255
 """The size limit for `encryption.label`, whose length is sent as one byte."""
 CLUSTER_NAME_BYTES_MAX = 64
@@ -59,8 +60,7 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
             "packet_bytes",
             Integer(PACKET_BYTES_MIN, DATAGRAM_BYTES_MAX, "bytes"),
             "The maximum size of an outgoing UDP packet, not counting the IP and UDP headers. Use 1232 if a link, "
-            "such as a tunnel, carries only 1280 bytes. A single message is never split, so keep the size limits of "
-            "events, queries and responses below this one.",
+            "such as a tunnel, carries only 1280 bytes.",
         ),
         "compression": _swim(
             "compress", Boolean(), "Compress outgoing messages. Compressed incoming messages are always accepted."
@@ -294,11 +294,13 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
             "The number of recent queries that are kept to detect duplicates.",
         ),
         "user_event_size_limit": _serf(
-            "user_event_bytes", Integer(1, USER_EVENT_BYTES_MAX, "bytes"), "The maximum size of a user event."
+            "user_event_bytes",
+            Integer(1, USER_EVENT_BYTES_MAX, "bytes"),
+            f"The maximum size of a user event. {_NEVER_SPLIT}",
         ),
-        "query_size_limit": _serf("query_bytes", _BYTES, "The maximum size of a query."),
+        "query_size_limit": _serf("query_bytes", _BYTES, f"The maximum size of a query. {_NEVER_SPLIT}"),
         "query_response_size_limit": _serf(
-            "query_response_bytes", _BYTES, "The maximum size of a response to a query."
+            "query_response_bytes", _BYTES, f"The maximum size of a response to a query. {_NEVER_SPLIT}"
         ),
         "query_timeout_mult": _serf("query_timeout_mult", _MULTIPLIER, "The multiplier for the default query timeout."),
         "resolve_name_conflicts": _serf(

@@ -1,7 +1,8 @@
 """Decides whether the member list is complete enough for a `members` handler to generate files from it.
 
-Just after a start, the list contains only this node, and an isolated node sees all others as failed. A file that was
-generated at such a time would, for example, remove every backend from a load balancer.
+Just after a start, the list contains only this node, and an isolated node sees all others as failed, also just
+after it has reconnected. A file that was generated at such a time would, for example, remove every backend from a load
+balancer.
 
 The list is also incomplete while a peer's list is being merged. That ends within moments, so it is not reported here:
 the handler and `gossipctl render` wait for `Node.is_adding_members` instead.
@@ -48,4 +49,8 @@ class ViewReadiness:
             if not half_are_up and self._engine.clock() < self._first_member_at + RETURN_TIMEOUT_S:
                 return "half of the members are back"
             self._was_complete = True
-        return "" if node.isolated_since is None else "a member responds again"
+        if node.isolated_since is not None:
+            return "a member responds again"
+        if node.doubtful_failures(self._engine.clock()):
+            return "the members that failed while this node was cut off are back"
+        return ""

@@ -108,6 +108,7 @@ FAULTS = {
     "power off": Fault(lambda world: world.silence(SICK), None, ["down n1"], restart()),
     "paused": Fault(lambda world: world.pause(SICK), None, ["overload n1"], restart()),
     "cut off": Fault(lambda world: world.split([SICK]), ["isolated"], ["down n1"]),
+    "nothing gets out": Fault(lambda world: world.cut_one_way(SICK, incoming=False), ["isolated"], ["down n1"]),
     # No probe may reach the machine during a short outage, so it can take a while until three have been seen.
     "crash loop": Fault(crash_loop, None, ["flapping n1"], known_after_s=60.0),
     "10 % loss": Fault(both_ways(loss=0.1), ["loss"], ["loss n1"]),

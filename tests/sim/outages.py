@@ -7,6 +7,7 @@ from functools import partial
 
 from gossipd.config.core_settings import PACKET_BYTES_MIN
 from gossipd.core.events import MEMBER_FAILED
+from gossipd.core.swim.isolation import RETURN_S
 from tests.sim.network import Quality
 from tests.sim.run import Run
 from tests.sim.world import World
@@ -83,6 +84,26 @@ def deaf(run: Run) -> None:
     world.run_for(run.seconds)
     world.heal()
     run.facts["whole_again_after_s"] = run.agree(RECOVERY_S_MAX, STEP_S)
+
+
+def mute(run: Run) -> None:
+    """One node's outgoing packets are lost. It soon knows that it is cut off, and doubts every failure that it sees."""
+    world = _warm(run.new_world())
+    node = world.hosts["n1"].core
+    world.cut_one_way("n1", incoming=False)
+    _measure(run, "isolated_after_s", lambda: node.isolated_since is not None, 10.0)
+    believed = set()
+
+    def note_believed() -> bool:
+        believed.update(set(node.failed()) - {member.name for member in node.doubtful_failures(world.now)})
+        return False
+
+    world.wait_for(note_believed, run.seconds, STEP_S)
+    run.expect(bool(node.failed()), "no member failed, so this run proves nothing")
+    world.heal()
+    world.wait_for(note_believed, 2 * RETURN_S, STEP_S)
+    run.expect(not believed, f"n1 believed the failure of {sorted(believed)}")
+    run.agree(1.0)
 
 
 def missed_news(run: Run) -> None:

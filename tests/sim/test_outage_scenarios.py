@@ -75,3 +75,8 @@ def test_a_node_that_received_nothing_for_a_minute_catches_up_within_seconds():
 
 def test_changes_during_a_blackout_reach_all_nodes_within_seconds():
     assert median_of("all_know_after_s", (passing_run("missed-news", seed=seed) for seed in range(1, 6))) <= 5.0
+
+
+@pytest.mark.parametrize("nodes", [3, 4, slow(20)])
+def test_a_node_whose_packets_are_lost_knows_it_and_believes_no_failure(nodes):
+    assert number(passing_run("mute", nodes=nodes), "isolated_after_s") <= 5.0

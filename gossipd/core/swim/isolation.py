@@ -4,15 +4,17 @@ If neither the target of a probe nor its helpers respond, a search begins, which
 several rounds. If none of them acknowledges, this node is isolated. The first response from any member ends the search
 or the isolation. A refused port does not count as a response, because the local firewall may be what refuses it.
 
-No search begins while members are still pinging this node. So if only its outgoing packets are lost in the network, the
-other members declare it dead first.
+Pings that arrive are no responses either: this node is just as isolated if only its outgoing packets are lost. They
+prevent a search only while this process is overloaded, because the responses may then be waiting to be read.
 
 An isolated node still suspects other members and declares them dead, because a cluster of two could otherwise never
 replace a lost machine. However, with the default settings, isolation is detected before any member is declared dead.
+Those failures are *doubtful* until the members have had time to return, and take no server out of DNS or a file.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import cycle, islice
 from math import inf
 
@@ -20,12 +22,15 @@ from gossipd.core.effects import Effect
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.pings import PingResult, Pings
 from gossipd.core.swim.state import MemberStates
+from gossipd.core.swim.table import Member
 
 ROUNDS = 4
 """The number of unanswered rounds, each one probe timeout long, that mean isolation. A shorter outage has no effect."""
 PINGS_PER_ROUND = 4
 """The pings in one round, to different members if there are enough. That makes 16 pings in all: with 30 % packet loss,
 all of them go unacknowledged once in 50,000 searches."""
+RETURN_S = 30.0
+"""The time that the members which failed during an isolation have to return after its end."""
 
 
 class Isolation:
@@ -40,10 +45,22 @@ class Isolation:
         self._last_response = -inf
         self._rounds = 0  # The rounds of pings in the current search.
         self._next_round = inf  # This is inf unless a search is in progress.
+        self._doubted_from = inf  # The failures between these two times are doubtful.
+        self._doubted_until = -inf
 
     def next_deadline(self) -> float:
         """Return the time of the next round of pings, or inf if no search is in progress."""
         return self._next_round
+
+    def doubtful(self, failed: Iterable[Member], now: float) -> list[Member]:
+        """Return those of the `failed` members that probably failed only because this node was cut off."""
+        if now >= self._doubted_until + RETURN_S:
+            return []
+        return [
+            member
+            for member in failed
+            if self._doubted_from <= member.changed <= self._doubted_until and not member.announced_stop
+        ]
 
     def on_response(self, now: float, out: list[Effect]) -> None:
         """End the search and any isolation, because a member responded to a ping or to an indirect ping request."""
@@ -53,17 +70,16 @@ class Isolation:
         self._next_round = inf
         if self.isolated:
             self.isolated = False
+            self._doubted_until = min(self._doubted_until, now)
             self._states.probe_history.note_outage(self._config.name, self.since)
             self._states.delegate.on_isolation(False, now - self.since, now, out)
 
     def on_probe_failed(self, started: float, ping_was_sent: bool, now: float) -> None:
-        """Begin a search if nothing was heard from any member since `started`, when the failed probe began.
-
-        If the probe's ping could not leave this machine, pings from other members do not prevent the search.
-        """
-        if ping_was_sent and self._states.probe_history.last_ping_received >= started:
-            # This node is probably overloaded and has not read the responses yet. More pings would make that worse.
-            return
+        """Begin a search if no member has responded since `started`, when the failed probe began."""
+        history = self._states.probe_history
+        is_overloaded = history.is_behind or history.is_stalling(now) or history.has_just_stalled(now)
+        if ping_was_sent and is_overloaded and history.last_ping_received >= started:
+            return  # This node has probably not read the responses yet. More pings would make that worse.
         if self._last_response < started and self._next_round == inf:
             self.since = started
             self._rounds = 0
@@ -76,11 +92,20 @@ class Isolation:
         self._next_round = now + (self._config.probe_interval_s if self.isolated else self._config.probe_timeout_s)
         if self._rounds == ROUNDS and not self.isolated:
             self.isolated = True
+            self._begin_to_doubt(now)
             self._states.delegate.on_isolation(True, now - self.since, now, out)
         self._rounds += 1
         if not self._ping_random_members(now, out) and not self.isolated:
             # No live member is left to ping, so silence is no evidence of isolation.
             self._next_round = inf
+
+    def _begin_to_doubt(self, now: float) -> None:
+        """Make failures doubtful from the start of this isolation, or of a recent one whose doubts still hold."""
+        if now < self._doubted_until + RETURN_S:
+            self._doubted_until = inf
+        elif self._states.members.up_count() > 2:  # The silence of a single peer is more likely its own fault.
+            self._doubted_from = self.since
+            self._doubted_until = inf
 
     def _ping_random_members(self, now: float, out: list[Effect]) -> bool:
         """Send one round of pings. Return False if no other member is up."""

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from copy import copy
 from functools import lru_cache
 from time import thread_time
 
 from gossipd.core.events import Event, MemberEvent
 from gossipd.core.serf.tags import DECODED_CACHE_SIZE, decode_tags
-from gossipd.core.swim.table import Member
+from gossipd.core.swim.table import Member, Status
 from gossipd.daemon.engine import Engine
 from gossipd.model.services.catalog import Catalog, History
 from gossipd.model.services.tags import SERVICE_PREFIX, Announcement, announcements
@@ -26,6 +28,7 @@ class CurrentCatalog:
         self._catalog: Catalog[Member] = Catalog((), services_of)
         self.version = -1  # The version of the member list that the catalog was built from.
         self._rebuild_not_before = 0.0
+        self._has_doubtful = False  # True if the catalog counts a failed member as alive.
         self._history: History = {}
         # The metadata and the services of each member that has any. A large cluster would overrun the shared cache.
         self._decoded: dict[str, tuple[bytes, tuple[Announcement, ...]]] = {}
@@ -34,13 +37,24 @@ class CurrentCatalog:
     def get(self) -> Catalog[Member]:
         """Return the catalog. It remains the same object until the member list has changed."""
         engine = self._engine
+        if self._has_doubtful and not engine.node.doubtful_failures(engine.clock()):
+            self.version = -1  # Doubts can end without a change of the member list.
         if engine.node.members_version != self.version and engine.clock() >= self._rebuild_not_before:
             started_at = thread_time()
             self.version = engine.node.members_version
-            self._catalog = Catalog(engine.node.members(), self._services_of, self._history, engine.clock())
+            self._catalog = Catalog(self._members(), self._services_of, self._history, engine.clock())
             self._decoded = {name: entry for name, entry in self._decoded.items() if engine.node.member(name)}
             self._rebuild_not_before = engine.clock() + (thread_time() - started_at) / REBUILD_SHARE
         return self._catalog
+
+    def _members(self) -> Collection[Member]:
+        """Return the members, with those whose failure is doubtful as they were before it."""
+        node = self._engine.node
+        revived = {member.name: copy(member) for member in node.doubtful_failures(self._engine.clock())}
+        self._has_doubtful = bool(revived)
+        for member in revived.values():
+            member.status = Status.ALIVE
+        return [revived.get(member.name, member) for member in node.members()] if revived else node.members()
 
     def _decode_ahead(self, event: Event) -> None:
         """Decode the services of the members in an event, so that no rebuild has to decode many at once."""

@@ -21,6 +21,7 @@ class Cluster:
         self.in_snapshot = in_snapshot
         self.failed_count = failed
         self.isolated_since = None
+        self.doubtful = []
         self.reason = ViewReadiness(self, lambda: may_have_cluster).not_ready_reason
 
     def add_listener(self, listener):
@@ -37,6 +38,9 @@ class Cluster:
 
     def failed(self):
         return range(self.failed_count)
+
+    def doubtful_failures(self, now):
+        return self.doubtful
 
     def join(self):
         self.alive += 1
@@ -85,3 +89,11 @@ def test_a_list_that_was_complete_stays_ready_unless_the_node_is_isolated():
     assert cluster.reason() == ""
     cluster.isolated_since = cluster.now
     assert cluster.reason() == "a member responds again"
+
+
+def test_after_an_isolation_the_list_waits_for_the_members_that_failed_during_it():
+    cluster = Cluster(may_have_cluster=False)
+    cluster.doubtful = ["web1"]
+    assert cluster.reason() == "the members that failed while this node was cut off are back"
+    cluster.doubtful = []
+    assert cluster.reason() == ""

@@ -73,7 +73,7 @@ def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
 
     blame = assign_blame(evidence.findings, evidence.local.address, evidence.twin)
     if blame.of_this_machine is not None:
-        troubles.append(_dated_by_isolation(blame.of_this_machine, evidence.isolated_since))
+        troubles.append(_with_isolation(blame.of_this_machine, evidence.isolated_since))
         if blame.is_cut_off:
             return troubles
     elif isolation := _isolation_trouble(evidence, now):
@@ -89,9 +89,15 @@ def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
     return troubles + [*evidence.between_others] + _reported_troubles(evidence.reported, troubles)
 
 
-def _dated_by_isolation(trouble: Trouble, isolated_since: float | None) -> Trouble:
-    """Date a trouble of this machine from the start of its isolation, because tests may find it much later."""
-    return trouble if isolated_since is None else replace(trouble, since=min(trouble.since, isolated_since))
+def _with_isolation(trouble: Trouble, isolated_since: float | None) -> Trouble:
+    """Date a trouble of this machine from the start of its isolation, because tests may find it much later.
+
+    A node that reaches no member is isolated, even if their packets still arrive.
+    """
+    if isolated_since is None:
+        return trouble
+    cause = TroubleCause.ISOLATED if trouble.cause == TroubleCause.UNREACHABLE else trouble.cause
+    return replace(trouble, cause=cause, since=min(trouble.since, isolated_since))
 
 
 def _without_old_key_mismatches(evidence: Evidence) -> Evidence:

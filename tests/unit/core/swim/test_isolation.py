@@ -6,9 +6,10 @@ from math import inf
 
 import pytest
 
-from gossipd.core.swim.isolation import PINGS_PER_ROUND, ROUNDS
+from gossipd.core.swim.isolation import PINGS_PER_ROUND, RETURN_S, ROUNDS
+from gossipd.core.swim.probe_history import BEHIND_TIMERS
 from gossipd.core.wire.messages import Ack, Dead, IndirectPing, Nack, Ping
-from tests.support.swim import NON_MEMBER, Bench
+from tests.support.swim import NON_MEMBER, Bench, alive, names
 
 
 def isolation_events(bench: Bench) -> list[str]:
@@ -101,17 +102,22 @@ def test_a_refused_port_is_no_response_as_our_own_firewall_may_refuse_it() -> No
     assert len(isolation_events(bench)) == 1
 
 
-@pytest.mark.parametrize("can_send", [True, False])
-def test_a_node_that_is_pinged_is_overloaded_rather_than_isolated_unless_it_cannot_send(can_send: bool) -> None:
+@pytest.mark.parametrize(
+    ("late_s", "can_send", "is_isolated"),
+    [(0.0, True, True), (0.1, True, False), (0.6, True, False), (0.1, False, True)],
+)
+def test_a_node_that_is_pinged_is_isolated_too_unless_it_is_overloaded_and_can_send(late_s, can_send, is_isolated):
     bench = Bench()
     bea, *_ = bench.add(*"bcdef")
     for at in range(100, 4500, 100):
         bench.run(at / 1000)
+        for _ in range(BEHIND_TIMERS if late_s else 0):
+            bench.states.probe_history.note_timer_delay(late_s, at / 1000)
         bench.prober.on_ping(Ping(at, "me", bea.addr, bea.port, "b"), bea.address, at / 1000, bench.out)
         for to in () if can_send else {to for to, _ in bench.packets()}:
             bench.prober.on_send_failed(to, "ENETUNREACH", at / 1000, bench.out)
         bench.out.clear()
-    assert len(isolation_events(bench)) == (0 if can_send else 1)
+    assert len(isolation_events(bench)) == is_isolated
 
 
 def test_a_search_ends_when_no_other_member_is_up() -> None:
@@ -122,3 +128,52 @@ def test_a_search_ends_when_no_other_member_is_up() -> None:
     bench.states.on_dead(Dead(1, "b", "c"), None, 2.2, bench.out)
     bench.run(20.0)
     assert isolation_events(bench) == []
+
+
+def fail(bench: Bench, name: str, now: float) -> None:
+    bench.states.on_dead(Dead(1, name, "me"), None, now, bench.out)
+
+
+def isolate(bench: Bench, started: float) -> None:
+    bench.prober.isolation.on_probe_failed(started, ping_was_sent=True, now=started + 1.0)
+    bench.run(started + 3.0)
+    assert bench.prober.isolation.isolated
+
+
+def doubtful(bench: Bench, now: float) -> list[str]:
+    return names(bench.prober.isolation.doubtful([member for member in bench.states.members if not member.is_up], now))
+
+
+def test_only_unannounced_failures_during_an_isolation_are_doubtful_and_only_for_a_while() -> None:
+    bench = Bench(probe_interval_s=1000)
+    bench.add("before", "during", "stopped", "after", "well")
+    fail(bench, "before", 9.0)
+    assert doubtful(bench, 9.0) == []
+    isolate(bench, 10.0)
+    bench.states.on_alive(alive("stopped", 2, stopping=True), None, 14.0, bench.out)
+    bench.states.on_dead(Dead(2, "stopped", "me"), None, 20.0, bench.out)
+    fail(bench, "during", 20.0)
+    assert doubtful(bench, 500.0) == ["during"]
+    bench.prober.isolation.on_response(500.0, bench.out)
+    fail(bench, "after", 501.0)
+    assert doubtful(bench, 499.9 + RETURN_S) == ["during"] and doubtful(bench, 500.0 + RETURN_S) == []
+
+
+@pytest.mark.parametrize(("gap_s", "expected"), [(5.0, ["b", "c"]), (RETURN_S, ["c"])])
+def test_a_link_that_fails_again_soon_keeps_the_earlier_doubts(gap_s: float, expected: list[str]) -> None:
+    bench = Bench(probe_interval_s=1000)
+    bench.add(*"bcd")
+    isolate(bench, 10.0)
+    fail(bench, "b", 20.0)
+    bench.prober.isolation.on_response(30.0, bench.out)
+    isolate(bench, 30.0 + gap_s)
+    fail(bench, "c", 100.0)
+    assert doubtful(bench, 200.0) == expected
+
+
+@pytest.mark.parametrize(("others", "expected"), [("b", []), ("bc", ["b", "c"])])
+def test_the_failure_of_a_single_peer_is_believed(others: str, expected: list[str]) -> None:
+    bench = Bench()
+    bench.add(*others)
+    bench.run(20.0)
+    assert bench.prober.isolation.isolated and doubtful(bench, 20.0) == expected

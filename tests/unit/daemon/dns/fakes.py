@@ -27,6 +27,7 @@ class Cluster:
         self.is_adding_members = False
         self.not_ready = not_ready
         self.missing: list[Member] = []
+        self.doubtful: list[Member] = []
         self.catalog = CurrentCatalog(self)
         self._members = list(members)
 
@@ -42,6 +43,9 @@ class Cluster:
 
     def member(self, name: str) -> Member | None:
         return next((member for member in self._members if member.name == name), None)
+
+    def doubtful_failures(self, now: float) -> list[Member]:
+        return self.doubtful
 
     def awaited(self) -> list[Member]:
         return self.missing

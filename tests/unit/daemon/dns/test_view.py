@@ -7,6 +7,7 @@ from itertools import count
 import pytest
 import trio
 
+from gossipd.core.swim.table import Status
 from gossipd.daemon.dns import view
 from gossipd.daemon.dns.view import HOLD_POLL_S, HOLD_S, CurrentZones
 from gossipd.daemon.services import catalog
@@ -110,6 +111,22 @@ async def test_isolation_makes_the_zones_uncertain_without_a_change_of_the_list(
     assert answer(zones) == ("NXDOMAIN",)
     cluster.not_ready = "a member responds again"
     assert answer(zones) == ("SERVFAIL",)
+
+
+@in_virtual_time
+async def test_a_doubtful_failure_changes_no_answer_until_the_doubt_ends():
+    members = providers(3)
+    cluster = Cluster(*members)
+    zones = current(cluster)
+    members[2].status = Status.FAILED
+    cluster.doubtful = [members[2]]
+    cluster.not_ready = "a member responds again"
+    cluster.add()
+    assert answer(zones) == ("NOERROR", "10.0.0.1", "10.0.0.2", "10.0.0.3")
+    assert members[2].status is Status.FAILED
+    cluster.doubtful = []
+    cluster.not_ready = ""
+    assert answer(zones) == ("NOERROR", "10.0.0.1", "10.0.0.2")
 
 
 @in_virtual_time

@@ -349,7 +349,9 @@ def test_a_restart_resumes_the_state_in_the_snapshot_unless_the_machine_has_boot
 def test_rebuilding_the_catalog_takes_a_bounded_share_of_the_time(monkeypatch):
     cpu_times = iter([0.0, 0.1, 0.1, 0.1])
     monkeypatch.setattr(catalog, "thread_time", lambda: next(cpu_times))
-    engine = SimpleNamespace(node=SimpleNamespace(members=list, members_version=1), now=0.0)
+    engine = SimpleNamespace(
+        node=SimpleNamespace(members=list, members_version=1, doubtful_failures=lambda now: []), now=0.0
+    )
     engine.clock = lambda: engine.now
     engine.add_listener = lambda listener: None
     current = catalog.CurrentCatalog(engine)
