@@ -17,7 +17,8 @@ incarnation is high enough. gossipd holds back five kinds, and first asks the no
   healed. It is forwarded to the member with a ping, and takes effect only if the member does not acknowledge.
 
 Pings have random sequence numbers and push/pulls use TCP, so a forger who cannot see the traffic cannot fake the
-result. Repeated pings and push/pulls are rate-limited, so a flood of forged claims causes little extra traffic.
+result. Pings and push/pulls are limited in rate or to one verification of a member at a time, so a flood of forged
+claims causes little extra traffic.
 
 All other claims go straight to `MemberStates`, which applies memberlist's rules. Before it acts on an expired
 suspicion, it has the member pinged here, in case the refutation was missed.
@@ -35,7 +36,7 @@ from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.pings import PingResult
 from gossipd.core.swim.prober import FetchOwnEntry, Prober
 from gossipd.core.swim.state import MemberStates, is_usable
-from gossipd.core.swim.table import ALIVE, SUSPECT, Member, address_of, far_apart
+from gossipd.core.swim.table import ALIVE, Member, address_of, far_apart
 from gossipd.core.timers import TimerQueue, TokenBucket
 from gossipd.core.wire.messages import Alive, Dead, Suspect
 
@@ -345,8 +346,13 @@ class ClaimVerifier:
             if result is not PingResult.ACKED:
                 self._states.on_dead(newest, sender, now, out)
 
-        is_same_suspicion = member.state == SUSPECT and member.incarnation == dead.incarnation
-        is_expected = is_same_suspicion and now >= member.changed + self._config.probe_interval_s
+        suspicion = self._states.suspicions.get(member.name)
+        is_expected = (
+            suspicion is not None
+            and not suspicion.acked
+            and member.incarnation == dead.incarnation
+            and now >= suspicion.started + self._config.probe_interval_s
+        )
         pending = self._pending_deaths.get(member.name)
         if is_expected or not self._config.verify_suspicions:
             self._states.on_dead(dead, source, now, out)

@@ -14,7 +14,9 @@ Those failures are *doubtful* until the members have had time to return, and tak
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable
+from dataclasses import dataclass
 from itertools import cycle, islice
 from math import inf
 
@@ -30,7 +32,18 @@ PINGS_PER_ROUND = 4
 """The pings in one round, to different members if there are enough. That makes 16 pings in all: with 30 % packet loss,
 all of them go unacknowledged once in 50,000 searches."""
 RETURN_S = 30.0
-"""The time that the members which failed during an isolation have to return after its end."""
+"""The time that the members which failed during an isolation have to return. Further isolations do not count."""
+DOUBTS_MAX = 16
+"""The number of recent isolations whose failures can be doubtful."""
+
+
+@dataclass(slots=True)
+class _Doubt:
+    """The failures between `start` and `end` are doubtful until `Isolation._connected_s` reaches `expires`."""
+
+    start: float
+    end: float
+    expires: float
 
 
 class Isolation:
@@ -45,8 +58,8 @@ class Isolation:
         self._last_response = -inf
         self._rounds = 0  # The rounds of pings in the current search.
         self._next_round = inf  # This is inf unless a search is in progress.
-        self._doubted_from = inf  # The failures between these two times are doubtful.
-        self._doubted_until = -inf
+        self._isolated_s = 0.0  # The duration of all isolations that have ended.
+        self._doubts: deque[_Doubt] = deque(maxlen=DOUBTS_MAX)
 
     def next_deadline(self) -> float:
         """Return the time of the next round of pings, or inf if no search is in progress."""
@@ -54,13 +67,19 @@ class Isolation:
 
     def doubtful(self, failed: Iterable[Member], now: float) -> list[Member]:
         """Return those of the `failed` members that probably failed only because this node was cut off."""
-        if now >= self._doubted_until + RETURN_S:
+        connected_s = self._connected_s(now)
+        doubts = [doubt for doubt in self._doubts if connected_s < doubt.expires]
+        if not doubts:
             return []
         return [
             member
             for member in failed
-            if self._doubted_from <= member.changed <= self._doubted_until and not member.announced_stop
+            if not member.announced_stop and any(doubt.start <= member.changed <= doubt.end for doubt in doubts)
         ]
+
+    def _connected_s(self, now: float) -> float:
+        """Return the time on a clock that stands still during isolations, in which no member can return."""
+        return (self.since if self.isolated else now) - self._isolated_s
 
     def on_response(self, now: float, out: list[Effect]) -> None:
         """End the search and any isolation, because a member responded to a ping or to an indirect ping request."""
@@ -70,7 +89,9 @@ class Isolation:
         self._next_round = inf
         if self.isolated:
             self.isolated = False
-            self._doubted_until = min(self._doubted_until, now)
+            self._isolated_s += now - self.since
+            for doubt in self._doubts:
+                doubt.end = min(doubt.end, now)
             self._states.probe_history.note_outage(self._config.name, self.since)
             self._states.delegate.on_isolation(False, now - self.since, now, out)
 
@@ -92,20 +113,13 @@ class Isolation:
         self._next_round = now + (self._config.probe_interval_s if self.isolated else self._config.probe_timeout_s)
         if self._rounds == ROUNDS and not self.isolated:
             self.isolated = True
-            self._begin_to_doubt(now)
+            if self._states.members.up_count() > 2:  # The silence of a single peer is more likely its own fault.
+                self._doubts.append(_Doubt(self.since, inf, self._connected_s(now) + RETURN_S))
             self._states.delegate.on_isolation(True, now - self.since, now, out)
         self._rounds += 1
         if not self._ping_random_members(now, out) and not self.isolated:
             # No live member is left to ping, so silence is no evidence of isolation.
             self._next_round = inf
-
-    def _begin_to_doubt(self, now: float) -> None:
-        """Make failures doubtful from the start of this isolation, or of a recent one whose doubts still hold."""
-        if now < self._doubted_until + RETURN_S:
-            self._doubted_until = inf
-        elif self._states.members.up_count() > 2:  # The silence of a single peer is more likely its own fault.
-            self._doubted_from = self.since
-            self._doubted_until = inf
 
     def _ping_random_members(self, now: float, out: list[Effect]) -> bool:
         """Send one round of pings. Return False if no other member is up."""

@@ -549,10 +549,14 @@ def test_the_ack_of_the_last_ping_still_cancels_a_death_and_copies_of_the_messag
     assert bench.bea.state == ALIVE and not bench.sent(Dead, bench.member("cal").address)
 
 
-@pytest.mark.parametrize(("suspect_for_s", "incarnation"), [(999.0, 1), (1000.0, 2)])
-def test_a_death_is_verified_if_the_suspicion_is_recent_or_of_an_earlier_incarnation(suspect_for_s, incarnation):
+@pytest.mark.parametrize(
+    ("suspect_for_s", "incarnation", "acked"), [(999.0, 1, False), (1000.0, 2, False), (1000.0, 1, True)]
+)
+def test_a_death_is_verified_if_the_suspicion_is_recent_outdated_or_contradicted(suspect_for_s, incarnation, acked):
     bench = ClaimBench()
-    bench.bea.set_state(SUSPECT, 10.0 - suspect_for_s, "")
+    bench.states.on_suspect(Suspect(1, "bea", "me"), None, 10.0 - suspect_for_s, bench.out)
+    if acked:
+        bench.states.on_ack(bench.bea)
     bench.receive(Dead(incarnation, "bea", "cal"))
     assert bench.bea.state == SUSPECT
     bench.run(10.6)
@@ -579,7 +583,7 @@ def test_without_verify_suspicions_a_death_applies_at_once() -> None:
 
 def test_the_death_of_a_suspect_member_applies_at_once_and_later_claims_cause_no_ping() -> None:
     bench = ClaimBench()
-    bench.bea.set_state(SUSPECT, 10.0 - bench.config.probe_interval_s, "")
+    bench.states.on_suspect(Suspect(1, "bea", "me"), None, 10.0 - bench.config.probe_interval_s, bench.out)
     bench.receive(Dead(1, "bea", "cal"))
     assert bench.bea.state == DEAD
     bench.receive(Dead(1, "bea", "bea"))

@@ -6,7 +6,7 @@ from math import inf
 
 import pytest
 
-from gossipd.core.swim.isolation import PINGS_PER_ROUND, RETURN_S, ROUNDS
+from gossipd.core.swim.isolation import DOUBTS_MAX, PINGS_PER_ROUND, RETURN_S, ROUNDS
 from gossipd.core.swim.probe_history import BEHIND_TIMERS
 from gossipd.core.wire.messages import Ack, Dead, IndirectPing, Nack, Ping
 from tests.support.swim import NON_MEMBER, Bench, alive, names
@@ -169,6 +169,30 @@ def test_a_link_that_fails_again_soon_keeps_the_earlier_doubts(gap_s: float, exp
     isolate(bench, 30.0 + gap_s)
     fail(bench, "c", 100.0)
     assert doubtful(bench, 200.0) == expected
+
+
+def test_a_flapping_link_neither_renews_a_doubt_nor_extends_it_to_failures_in_between() -> None:
+    bench = Bench(probe_interval_s=1000)
+    bench.add("during", "between", "c", "d")
+    seen = []
+    for start in (100.0, 200.0, 300.0):
+        isolate(bench, start)
+        fail(bench, "during", start + 5.0)
+        bench.prober.isolation.on_response(start + 80.0, bench.out)
+        fail(bench, "between", start + 81.0)
+        seen.append(doubtful(bench, start + 89.0))
+    assert seen == [["during"], ["during"], []]
+
+
+@pytest.mark.parametrize(("isolations", "expected"), [(DOUBTS_MAX, ["b"]), (DOUBTS_MAX + 1, [])])
+def test_the_number_of_remembered_isolations_is_limited(isolations: int, expected: list[str]) -> None:
+    bench = Bench(probe_interval_s=1000)
+    bench.add(*"bcd")
+    for number in range(isolations):
+        isolate(bench, 5.0 * number)
+        fail(bench, "b", 5.0 * number + 4.0)
+        bench.prober.isolation.on_response(5.0 * number + 4.9, bench.out)
+    assert doubtful(bench, 5.0 * isolations) == expected
 
 
 @pytest.mark.parametrize(("others", "expected"), [("b", []), ("bc", ["b", "c"])])

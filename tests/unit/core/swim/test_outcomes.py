@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.swim.outcomes import ASKED_MAX
+from gossipd.core.swim.outcomes import ASKED_MAX, RESPONSES_AT_ONCE, RESPONSES_PER_S
 from gossipd.core.wire.messages import Dead, Suspect
 from tests.support.swim import NON_MEMBER, Bench, alive
 
@@ -74,3 +74,12 @@ def test_the_response_is_the_death_the_leave_or_the_refutation(outcome, expected
 )
 def test_fresh_outcomes_newer_suspicions_and_strangers_get_no_response(outcome, case):
     assert responses(outcome, **case) == []
+
+
+def test_a_flood_of_questions_gets_a_limited_number_of_responses():
+    bench = Bench()
+    _, cal = bench.add("bea", "cal")
+    for now in (1.0, 2.0):
+        for _ in range(1000):
+            bench.memberlist.outcomes.respond(Suspect(0, "bea", "cal"), cal.address, now, bench.out)
+    assert len(bench.out) == RESPONSES_AT_ONCE + RESPONSES_PER_S
