@@ -360,7 +360,15 @@ class ClaimVerifier:
             self._pending_deaths[member.name] = (dead, source)
             timeout_s = self._config.probe_timeout_s / DEATH_PINGS
             self._prober.pings.send(
-                member.name, member.address, timeout_s, on_result, now, out, claim=dead, attempts=DEATH_PINGS
+                member.name,
+                member.address,
+                timeout_s,
+                on_result,
+                now,
+                out,
+                refusable=True,
+                claim=dead,
+                attempts=DEATH_PINGS,
             )
         elif dead.incarnation > pending[0].incarnation:
             self._pending_deaths[member.name] = (dead, source)

@@ -25,6 +25,7 @@ from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.pings import PingResult, Pings
 from gossipd.core.swim.state import MemberStates
 from gossipd.core.swim.table import Member
+from gossipd.core.wire.messages import Suspect
 
 ROUNDS = 4
 """The number of unanswered rounds, each one probe timeout long, that mean isolation. A shorter outage has no effect."""
@@ -84,6 +85,7 @@ class Isolation:
     def on_response(self, now: float, out: list[Effect]) -> None:
         """End the search and any isolation, because a member responded to a ping or to an indirect ping request."""
         if self._next_round < inf:
+            self._repeat_own_suspicions(now, out)
             self._states.on_was_unreachable(now)
         self._last_response = now
         self._next_round = inf
@@ -120,6 +122,15 @@ class Isolation:
         if not self._ping_random_members(now, out) and not self.isolated:
             # No live member is left to ping, so silence is no evidence of isolation.
             self._next_round = inf
+
+    def _repeat_own_suspicions(self, now: float, out: list[Effect]) -> None:
+        """Let the members that only this node suspects refute that. In a push/pull, the peer would confirm it."""
+        own_name = self._config.name
+        for name, suspicion in self._states.suspicions.items():
+            if list(suspicion.accusers) == [own_name] and (member := self._states.members.get(name)) is not None:
+                suspect = Suspect(member.incarnation, name, own_name)
+                timeout_s = self._config.probe_timeout_s
+                self._pings.send(name, member.address, timeout_s, lambda *_: None, now, out, claim=suspect)
 
     def _ping_random_members(self, now: float, out: list[Effect]) -> bool:
         """Send one round of pings. Return False if no other member is up."""

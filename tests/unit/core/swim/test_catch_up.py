@@ -69,3 +69,16 @@ def test_constant_refutations_cause_one_in_each_gap_and_one_after_the_last():
         times += syncs_until(bench, (tenth + 1) / 10)
     first, *later = times + syncs_until(bench, 100.0)
     assert later == pytest.approx([first + CATCH_UP_GAP_S, first + 2 * CATCH_UP_GAP_S])
+
+
+def test_members_that_only_this_node_suspects_can_refute_before_the_push_pull():
+    bench = quiet_bench()
+    bench.add("cal", "dan")
+    for name, accuser in (("bea", "me"), ("cal", "me"), ("dan", "me"), ("dan", "bea")):
+        bench.states.on_suspect(Suspect(1, name, accuser), None, 9.0, [])
+    search_answered(bench, 10.0)
+    assert [bench.sent(Suspect, bench.member(name).address) for name in ("bea", "cal", "dan")] == [
+        [Suspect(1, "bea", "me")],
+        [Suspect(1, "cal", "me")],
+        [],
+    ]

@@ -574,6 +574,13 @@ def test_a_refutation_during_the_pings_cancels_only_the_deaths_before_it(deaths:
     assert (bench.bea.state, bench.bea.incarnation) == (state, max(deaths, default=2))
 
 
+def test_a_refused_port_confirms_a_death_at_once() -> None:
+    bench = ClaimBench()
+    bench.receive(Dead(1, "bea", "cal"))
+    bench.prober.on_port_refused(bench.bea.address, 10.0, bench.out)
+    assert bench.bea.state == DEAD
+
+
 def test_without_verify_suspicions_a_death_applies_at_once() -> None:
     bench = ClaimBench()
     bench.config.verify_suspicions = False
