@@ -203,6 +203,8 @@ class Diagnosis:
         paths = self._tester.paths
         hinted = self.hints.names()
         self._rng.shuffle(hinted)
+        # A faulty member hints at all the others, which must not displace one that this node's probes have missed.
+        hinted.sort(key=lambda name: name not in self._history.recent)
         return [
             *sorted((name for name, path in paths.items() if path.finding), key=lambda name: paths[name].confirmed_at),
             *(name for name in hinted if self.hints.suggests_testing(name)),
