@@ -15,7 +15,7 @@ Those failures are *doubtful* until the members have had time to return, and tak
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import cycle, islice
 from math import inf
@@ -25,7 +25,6 @@ from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.pings import PingResult, Pings
 from gossipd.core.swim.state import MemberStates
 from gossipd.core.swim.table import Member
-from gossipd.core.wire.messages import Suspect
 
 ROUNDS = 4
 """The number of unanswered rounds, each one probe timeout long, that mean isolation. A shorter outage has no effect."""
@@ -48,9 +47,15 @@ class _Doubt:
 
 
 class Isolation:
-    """The state machine that searches for a responding member, and reports isolation to the delegate."""
+    """The state machine that searches for a responding member, and reports isolation to the delegate.
 
-    def __init__(self, config: SwimConfig, states: MemberStates, pings: Pings) -> None:
+    `on_found` is called with (now, out) when a response ends a search.
+    """
+
+    def __init__(
+        self, config: SwimConfig, states: MemberStates, pings: Pings, on_found: Callable[[float, list[Effect]], None]
+    ) -> None:
+        self._on_found = on_found
         self._config = config
         self._states = states
         self._pings = pings
@@ -85,8 +90,7 @@ class Isolation:
     def on_response(self, now: float, out: list[Effect]) -> None:
         """End the search and any isolation, because a member responded to a ping or to an indirect ping request."""
         if self._next_round < inf:
-            self._repeat_own_suspicions(now, out)
-            self._states.on_was_unreachable(now)
+            self._on_found(now, out)
         self._last_response = now
         self._next_round = inf
         if self.isolated:
@@ -122,15 +126,6 @@ class Isolation:
         if not self._ping_random_members(now, out) and not self.isolated:
             # No live member is left to ping, so silence is no evidence of isolation.
             self._next_round = inf
-
-    def _repeat_own_suspicions(self, now: float, out: list[Effect]) -> None:
-        """Let the members that only this node suspects refute that. In a push/pull, the peer would confirm it."""
-        own_name = self._config.name
-        for name, suspicion in self._states.suspicions.items():
-            if list(suspicion.accusers) == [own_name] and (member := self._states.members.get(name)) is not None:
-                suspect = Suspect(member.incarnation, name, own_name)
-                timeout_s = self._config.probe_timeout_s
-                self._pings.send(name, member.address, timeout_s, lambda *_: None, now, out, claim=suspect)
 
     def _ping_random_members(self, now: float, out: list[Effect]) -> bool:
         """Send one round of pings. Return False if no other member is up."""

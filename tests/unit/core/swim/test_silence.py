@@ -10,7 +10,7 @@ from gossipd.core.effects import OpenExchange, SendDatagram
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.config import PROFILES
-from gossipd.core.swim.prober import TICK, ProberTimer
+from gossipd.core.swim.prober import TCP_MARGIN_S, TICK, ProberTimer
 from gossipd.core.swim.silence import ATTEMPTS_PER_FOLLOW_UP, PINGS_PER_FOLLOW_UP
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT
 from gossipd.core.wire.messages import Ack, IndirectPing, Nack, Ping, Suspect
@@ -85,6 +85,33 @@ def test_no_follow_up_follows_a_probe_that_does_not_show_a_silent_machine(settin
     silent = SilentMember(**settings)
     silent.run(6.0)
     assert silent.bea.state == SUSPECT and silent.connections <= 1
+
+
+def probe_whose_end_overtakes_its_tcp_ping() -> Bench:
+    """Probe bea in a process that runs late: at 1.1 s, the probe's timer fires before the TCP ping reports."""
+    bench = Bench()
+    (bea,) = bench.add("bea")
+    bench.prober._timers.cancel(ProberTimer(TICK))
+    bench.prober.verify(bea, 0.0, bench.out)
+    bench.run(0.5)
+    bench.prober.advance(1.1, bench.out)
+    return bench
+
+
+@pytest.mark.parametrize(("tcp", "follow_ups"), [("timeout", 1), ("no response", 0)])
+def test_a_process_that_runs_late_still_uses_the_result_of_the_tcp_ping(tcp, follow_ups):
+    bench = probe_whose_end_overtakes_its_tcp_ping()
+    (ping,) = bench.exchanges("ping")
+    bench.memberlist.exchanges.on_finished(ping.id, None, ExchangeFailure.parse(tcp), 1.1, bench.out)
+    bench.run(1.1)
+    assert bench.member("bea").state == SUSPECT and len(bench.exchanges("ping")) == 1 + follow_ups
+
+
+def test_a_probe_waits_only_once_for_the_result_of_its_tcp_ping():
+    bench = probe_whose_end_overtakes_its_tcp_ping()
+    assert bench.member("bea").state == ALIVE
+    bench.run(1.1 + TCP_MARGIN_S)
+    assert bench.member("bea").state == SUSPECT and len(bench.exchanges("ping")) == 1
 
 
 def test_the_wan_profile_has_no_follow_ups():
