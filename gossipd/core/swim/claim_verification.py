@@ -16,9 +16,12 @@ incarnation is high enough. gossipd holds back five kinds, and first asks the no
 * **A dead message that no suspicion has preceded** was probably made on the other side of a partition that has just
   healed. It is forwarded to the member with a ping, and takes effect only if the member does not acknowledge.
 
+While a partition heals, refutations and acks can take seconds. So a dead message whose author has itself just been
+unreachable only makes the member suspect, as a dead entry in a push/pull does.
+
 Pings have random sequence numbers and push/pulls use TCP, so a forger who cannot see the traffic cannot fake the
-result. Pings and push/pulls are limited in rate or to one verification of a member at a time, so a flood of forged
-claims causes little extra traffic.
+result. The exception is a refused port, which confirms a dead message at once. Pings and push/pulls are limited in rate
+or to one verification of a member at a time, so a flood of forged claims causes little extra traffic.
 
 All other claims go straight to `MemberStates`, which applies memberlist's rules. Before it acts on an expired
 suspicion, it has the member pinged here, in case the refutation was missed.
@@ -36,7 +39,8 @@ from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.pings import PingResult
 from gossipd.core.swim.prober import FetchOwnEntry, Prober
 from gossipd.core.swim.state import MemberStates, is_usable
-from gossipd.core.swim.table import ALIVE, Member, address_of, far_apart
+from gossipd.core.swim.suspicion import min_timeout_s
+from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT, Member, address_of, far_apart
 from gossipd.core.timers import TimerQueue, TokenBucket
 from gossipd.core.wire.messages import Alive, Dead, Suspect
 
@@ -324,7 +328,7 @@ class ClaimVerifier:
         """Apply a dead message, unless its incarnation is far from the known one.
 
         The leave message of another member that is up is held back, to give that member a chance to refute it. So is a
-        dead message that no suspicion has preceded.
+        dead message that no suspicion has preceded. One whose author was just unreachable only starts a suspicion.
         """
         if self._reject_if_far_off(dead, now, out):
             return
@@ -332,11 +336,25 @@ class ClaimVerifier:
         is_leave = dead.source == dead.node
         if member is None or member is self._states.local or not member.is_up or dead.incarnation < member.incarnation:
             self._states.on_dead(dead, source, now, out)
-        elif not is_leave:
+        elif is_leave:
+            if not self._is_leave_pending(dead):
+                self._pending_leaves[member.name] = _PendingLeave(dead, source)
+                self._forward_leave(member, dead, now, out)
+        elif not self._config.verify_suspicions:
+            self._states.on_dead(dead, source, now, out)
+        elif not self._was_just_unreachable(dead.source, now):
             self._verify_death(member, dead, source, now, out)
-        elif not self._is_leave_pending(dead):
-            self._pending_leaves[member.name] = _PendingLeave(dead, source)
-            self._forward_leave(member, dead, now, out)
+        elif member.state == ALIVE:
+            self._states.on_suspect(Suspect(dead.incarnation, dead.node, dead.source), source, now, out)
+
+    def _was_just_unreachable(self, name: str, now: float) -> bool:
+        """Return True if the member `name` is suspect or dead, or was so within the shortest suspicion timeout."""
+        states = self._states
+        member = states.members.get(name)
+        if member is None:
+            return False
+        within_s = min_timeout_s(self._config.suspicion_mult, len(states.members), self._config.probe_interval_s)
+        return member.state in (SUSPECT, DEAD) or states.probe_history.has_refuted_recently(name, now, within_s)
 
     def _verify_death(self, member: Member, dead: Dead, source: Address | None, now: float, out: list[Effect]) -> None:
         """Apply a dead message if the member has had time to refute a suspicion, or else if it acknowledges no ping."""
@@ -354,7 +372,7 @@ class ClaimVerifier:
             and now >= suspicion.started + self._config.probe_interval_s
         )
         pending = self._pending_deaths.get(member.name)
-        if is_expected or not self._config.verify_suspicions:
+        if is_expected:
             self._states.on_dead(dead, source, now, out)
         elif pending is None:
             self._pending_deaths[member.name] = (dead, source)

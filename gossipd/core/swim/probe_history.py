@@ -150,9 +150,9 @@ class ProbeHistory:
         while next(iter(self._refuted_at.values())) <= now - REFUTATION_MEMORY_S:
             self._refuted_at.popitem(last=False)
 
-    def has_refuted_recently(self, name: str, now: float) -> bool:
-        """Return True if the member `name` refuted a suspicion or its death less than `REFUTATION_MEMORY_S` ago."""
-        return now < self._refuted_at.get(name, -inf) + REFUTATION_MEMORY_S
+    def has_refuted_recently(self, name: str, now: float, within_s: float = REFUTATION_MEMORY_S) -> bool:
+        """Return True if the member `name` refuted a suspicion or its death less than `within_s` ago."""
+        return now < self._refuted_at.get(name, -inf) + within_s
 
     def refuses_only_udp(self, name: str) -> bool:
         """Return True if the last probe of the member `name` found it running behind a refused UDP port."""

@@ -574,6 +574,31 @@ def test_a_refutation_during_the_pings_cancels_only_the_deaths_before_it(deaths:
     assert (bench.bea.state, bench.bea.incarnation) == (state, max(deaths, default=2))
 
 
+@pytest.mark.parametrize("was_suspect", [False, True])
+@pytest.mark.parametrize(
+    ("author", "state"), [(ALIVE, DEAD), (LEFT, DEAD), (SUSPECT, SUSPECT), (DEAD, SUSPECT)], ids=str
+)
+def test_a_death_from_an_unreachable_author_only_starts_a_suspicion(author, state, was_suspect):
+    bench = ClaimBench()
+    if was_suspect:
+        bench.states.on_suspect(Suspect(1, "bea", "me"), None, 10.0 - bench.config.probe_interval_s, bench.out)
+    bench.member("cal").set_state(author, 5.0, "")
+    bench.receive(Dead(1, "bea", "cal"))
+    bench.run(10.6)
+    assert bench.bea.state == state
+
+
+@pytest.mark.parametrize(("intervals", "state"), [(3.9, SUSPECT), (4.1, DEAD)])
+def test_an_author_is_believed_again_one_suspicion_timeout_after_its_refutation(intervals, state):
+    bench = ClaimBench()
+    refuted_at = 10.0 - intervals * bench.config.probe_interval_s
+    bench.states.on_suspect(Suspect(1, "cal", "me"), None, refuted_at, bench.out)
+    bench.states.on_alive(alive("cal", 2), None, refuted_at, bench.out)
+    bench.receive(Dead(1, "bea", "cal"))
+    bench.run(10.6)
+    assert bench.bea.state == state
+
+
 def test_a_refused_port_confirms_a_death_at_once() -> None:
     bench = ClaimBench()
     bench.receive(Dead(1, "bea", "cal"))
