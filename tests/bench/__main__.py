@@ -9,12 +9,13 @@ import argparse
 import os
 import sys
 import time
+from base64 import b64encode
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import mean, median
 
-from tests.bench import measures
+from tests.bench import measures, outages
 from tests.bench.measures import LOSS, MODERATE_HZ, QUERY_HANDLER, STEADY_HZ, Cluster
 from tests.bench.network import OwnNetwork
 from tests.bench.page import PAGE, conditions, figure, markdown_table, write_results
@@ -25,6 +26,8 @@ KINDS = ("serf", "gossipd")
 PACKAGES = {"serf": "serf", "ip": "iproute2", "iptables": "iptables"}  # The Debian package of each program needed.
 ROUNDS_MAX = 5
 DURATION_MAX_S = 690.0  # A round is started only if it should end by then.
+FLEET_ROUNDS = 3
+STARTED_AT_ONCE = 20
 
 Numbers = Mapping[str, float]  # One round's figures, by row.
 
@@ -56,18 +59,29 @@ ROWS = {
     "lossy-lost": Row(f"{LOSSY}: lost events", " %", pooled=mean),
     "lossy-queries": Row(f"{LOSSY}: queries that lack an ack or a response", " %", pooled=mean),
     "join": Row("all nodes join at once: until each lists all", " ms"),
-    "idle-cpu": Row("idle: CPU of a node", " %"),
+    "idle-cpu": Row("idle: CPU of a node", " %", target=1),
     "memory": Row("idle: memory of a node (RSS)", " MB"),
     "killed": Row("a killed process: until all others list the node as failed", " s"),
     "silent": Row("a silent machine: until all others list the node as failed", " s", target=0.75),
 }
+RACK = f"{100 * outages.LOST_SHARE:g} % of the machines lost at once"
+FLEET_ROWS = {  # These rows are measured only on request.
+    "fleet-event": Row("an event: until the whole fleet has it", " ms"),
+    "fleet-lost": Row("lost events, in all rounds", pooled=sum),
+    "rack": Row(f"{RACK}: until all others know", " s", target=0.5),
+    "rack-cpu": Row(f"{RACK}: CPU time of a survivor", " ms"),
+    "rack-false": Row(f"{RACK}: survivors declared failed, in all rounds", pooled=sum),
+    "healed": Row("a healed partition: until each lists all as alive", " s"),
+    "healed-false": Row("a healed partition: members declared failed on their own side, in all rounds", pooled=sum),
+}
+ALL_ROWS = ROWS | FLEET_ROWS
 
 
 @dataclass(frozen=True, slots=True)
 class Setup:
     """One cluster that a round starts, and the measurements on it in their order, each with the rows that it fills."""
 
-    large: bool
+    size: str  # "small", "large" or "fleet". A fleet is spread over both sides of the network.
     settling: float  # The pause after the join, as a multiple of the duration of a measurement.
     steps: Mapping[Callable[[Cluster], Sequence[float]], tuple[str, ...]]
     join_row: str = ""  # The row that gets the duration of the join.
@@ -76,7 +90,7 @@ class Setup:
 
 SETUPS = (
     Setup(
-        large=False,
+        size="small",
         settling=0.75,
         steps={
             measures.command_line: ("members",),
@@ -85,7 +99,7 @@ SETUPS = (
         },
     ),
     Setup(
-        large=True,
+        size="large",
         settling=3.0,  # Threads from the start-up exit after 10 s, and their CPU time then disappears from `cpu_s`.
         join_row="join",
         steps={
@@ -98,7 +112,7 @@ SETUPS = (
         },
     ),
     Setup(
-        large=True,
+        size="large",
         settling=0.5,
         options=("--event-handler", QUERY_HANDLER),
         steps={
@@ -107,10 +121,21 @@ SETUPS = (
             measures.silent_machine: ("silent",),
         },
     ),
+    Setup(
+        size="fleet",
+        settling=3.0,
+        steps={
+            measures.single_events: ("fleet-event", "fleet-lost"),
+            outages.lost_rack: ("rack", "rack-cpu", "rack-false"),
+        },
+    ),
+    Setup(size="fleet", settling=3.0, steps={outages.healed_partition: ("healed", "healed-false")}),
 )
 
 
-def measure(kind: str, wanted: Collection[str], sizes: Sequence[int], seconds: float, network: OwnNetwork) -> Numbers:
+def measure(
+    kind: str, wanted: Collection[str], sizes: Mapping[str, int], seconds: float, network: OwnNetwork
+) -> Numbers:
     """Measure one round for gossipd or Serf. Only the measurements that fill a wanted row are made."""
     numbers = defaultdict[str, float](float)
     for setup in SETUPS:
@@ -118,11 +143,8 @@ def measure(kind: str, wanted: Collection[str], sizes: Sequence[int], seconds: f
         if not steps and setup.join_row not in wanted:
             continue
         with Lab() as lab:
-            size = sizes[1] if setup.large else sizes[0]
-            agents = [quiet_agent(lab, kind, f"n{number}", setup.options) for number in range(size)]
-            lab.start(*agents)
-            cluster = Cluster(agents, network, seconds)
-            joined_ms = measures.join(cluster)
+            cluster = Cluster(start_agents(lab, [kind] * sizes[setup.size], setup, network), network, seconds)
+            joined_ms = outages.join_in_turn(cluster) if setup.size == "fleet" else measures.join(cluster)
             if setup.join_row:
                 numbers[setup.join_row] = joined_ms
             if steps:
@@ -133,16 +155,24 @@ def measure(kind: str, wanted: Collection[str], sizes: Sequence[int], seconds: f
     return numbers
 
 
-def quiet_agent(lab: Lab, kind: str, name: str, options: Sequence[str]) -> Agent:
-    """Add an agent that logs only errors, without starting it."""
-    return lab.agent(kind, name, options=["--log-level", "err" if kind == "serf" else "error", *options])
+def start_agents(lab: Lab, kinds: Sequence[str], setup: Setup, network: OwnNetwork) -> list[Agent]:
+    """Start an agent for each of `kinds`. They share an encryption key, and log only errors."""
+    key = b64encode(os.urandom(32)).decode()
+    agents = []
+    for number, kind in enumerate(kinds):
+        side = network.sides[number % 2 if setup.size == "fleet" else 0]
+        options = ["--log-level", "err" if kind == "serf" else "error", *setup.options]
+        agents.append(lab.agent(kind, f"n{number}", side.host(number), side.place, key=key, options=options))
+    for first in range(0, len(agents), STARTED_AT_ONCE):
+        lab.start(*agents[first : first + STARTED_AT_ONCE])
+    return agents
 
 
 def table(rounds: Mapping[str, Sequence[Numbers]], wanted: Collection[str]) -> str:
     """Format the results in Markdown. A ratio below 1 favors gossipd, and its range is over the individual rounds."""
     rows = [
         _cells(row, *([numbers[name] for numbers in rounds[kind]] for kind in KINDS))
-        for name, row in ROWS.items()
+        for name, row in ALL_ROWS.items()
         if name in wanted
     ]
     return markdown_table(["", "Serf", "gossipd", "gossipd / Serf", "range", "target"], rows)
@@ -166,13 +196,14 @@ def _cells(row: Row, serf: Sequence[float], gossipd: Sequence[float]) -> list[st
 def measure_rounds(options: argparse.Namespace, network: OwnNetwork) -> dict[str, list[Numbers]]:
     """Measure the requested number of rounds, or as many as fit into DURATION_MAX_S."""
     rounds: dict[str, list[Numbers]] = {kind: [] for kind in KINDS}
+    sizes = {"small": options.sizes[0], "large": options.sizes[1], "fleet": options.fleet_size}
     began = time.monotonic()
     for number in range(options.rounds or ROUNDS_MAX):
         if number and not options.rounds and (time.monotonic() - began) * (number + 1) / number > DURATION_MAX_S:
             break
         for kind in KINDS if number % 2 == 0 else reversed(KINDS):
             print(f"after {time.monotonic() - began:.0f} s, round {number + 1}: {kind}", file=sys.stderr)
-            rounds[kind].append(measure(kind, options.rows or ROWS, options.sizes, options.seconds, network))
+            rounds[kind].append(measure(kind, options.rows, sizes, options.seconds, network))
     return rounds
 
 
@@ -189,13 +220,16 @@ def main() -> None:
     if load > 0.5:
         print(f"the load average is {load:.1f}, so other programs may distort the results", file=sys.stderr)
     rounds = measure_rounds(options, network)
+    sizes = list(options.sizes) if ROWS.keys() & options.rows else []
+    if FLEET_ROWS.keys() & options.rows:
+        sizes.append(options.fleet_size)
     results = (
-        f"{conditions()}\nClusters of {options.sizes[0]} and {options.sizes[1]} nodes; rounds: {len(rounds['serf'])};"
-        f" load of the machine before: {load:.1f}.\n\n{table(rounds, options.rows or ROWS)}"
+        f"{conditions()}\nEncrypted clusters of {' and '.join(map(str, sizes))} nodes; rounds: {len(rounds['serf'])};"
+        f" load of the machine before: {load:.1f}.\n\n{table(rounds, options.rows)}"
     )
     print(results)
     if options.write:
-        write_results("bench", results)
+        write_results("fleet" if options.fleet else "bench", results)
 
 
 def _parse_arguments() -> argparse.Namespace:
@@ -203,12 +237,18 @@ def _parse_arguments() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, help=f"default: as many as fit into 12 minutes, up to {ROUNDS_MAX}")
     parser.add_argument("--sizes", type=int, nargs=2, default=(5, 20), help="nodes of the small and the large cluster")
     parser.add_argument("--seconds", type=float, default=4.0, help="nominal duration of each measurement")
+    parser.add_argument("--fleet", action="store_true", help=f"measure the fleet's rows, in {FLEET_ROUNDS} rounds")
+    parser.add_argument("--fleet-size", type=int, default=100, help="nodes of the fleet")
     part = parser.add_mutually_exclusive_group()
-    part.add_argument("--rows", nargs="+", choices=list(ROWS), metavar="ROW", help=f"only these of: {' '.join(ROWS)}")
+    part.add_argument("--rows", nargs="+", choices=ALL_ROWS, metavar="ROW", help=f"only these of: {' '.join(ALL_ROWS)}")
     part.add_argument("--write", action="store_true", help=f"put the table into {PAGE.relative_to(ROOT)}")
     options = parser.parse_args()
-    if min(options.sizes) < 2 or options.seconds <= 0 or (options.rounds is not None and options.rounds < 1):
+    smallest = min(*options.sizes, options.fleet_size)
+    if smallest < 2 or options.seconds <= 0 or (options.rounds is not None and options.rounds < 1):
         parser.error("a cluster needs at least 2 nodes, and --seconds and --rounds must be positive")
+    options.rows = options.rows or list(FLEET_ROWS if options.fleet else ROWS)
+    if options.fleet:
+        options.rounds = options.rounds or FLEET_ROUNDS
     return options
 
 

@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from tests.bench import large, outputs
-from tests.bench.__main__ import ROWS, table
+from tests.bench import large, outages, outputs
+from tests.bench.__main__ import FLEET_ROWS, ROWS, table
 from tests.bench.page import END, PAGE, with_results
 from tests.support.processes import ROOT
 from tests.support.require import need_iptables, need_program
@@ -33,6 +33,29 @@ def observe(timeout_s):
 network = OwnNetwork()
 observe(30.0)
 with network.silencing("127.0.0.2"):
+    observe(0.2)
+observe(30.0)
+"""
+
+# A program that prints whether each side reaches each side's gossip port, during and after a partition.
+OBSERVE_PARTITION = """
+import socket
+from itertools import product
+from tests.bench.network import OwnNetwork
+
+def observe(across_s):
+    for kind, side, other in product((socket.SOCK_DGRAM, socket.SOCK_STREAM), network.sides, network.sides):
+        with side.place(), socket.socket(type=kind) as sock:
+            sock.settimeout(30.0 if side is other else across_s)
+            try:
+                sock.connect((other.host(0), 7946))
+                sock.send(b"x")
+                sock.recv(1)
+            except OSError as error:
+                print(isinstance(error, ConnectionRefusedError))
+
+network = OwnNetwork()
+with network.partitioned():
     observe(0.2)
 observe(30.0)
 """
@@ -66,6 +89,36 @@ def test_single_rows_can_be_selected():
 
 
 @pytest.mark.slow
+def test_the_rows_of_the_fleet_are_measured_on_request():
+    figures = benchmark("--fleet", "--fleet-size", "3")
+    assert list(figures) == [row.label for row in FLEET_ROWS.values()]
+    assert min(figures[FLEET_ROWS["rack"].label]) > 2.0, "a refused port would have been noticed sooner"
+
+
+@pytest.mark.slow
+def test_a_partition_stops_udp_and_tcp_only_between_the_sides():
+    need_iptables("the benchmark")
+    assert output_of("-c", OBSERVE_PARTITION).split() == ["True", "False", "False", "True"] * 2 + ["True"] * 8
+
+
+class ChangingList:
+    """An agent's RPC client that lists bea with each of `statuses` in turn, and then as alive."""
+
+    def __init__(self, *statuses):
+        self.statuses = list(statuses)
+
+    def ask(self, command):
+        return {"Members": [{"Name": "bea", "Status": self.statuses.pop(0) if self.statuses else "alive"}]}
+
+
+def test_the_wait_for_agreement_continues_if_a_right_list_becomes_wrong_again(monkeypatch):
+    monkeypatch.setattr(outages, "POLL_S", 0.0)
+    relapsing = ChangingList("alive", "failed", "failed")
+    outages.agreed_at([relapsing, ChangingList("failed")], {"bea": "alive"})
+    assert relapsing.statuses == []
+
+
+@pytest.mark.slow
 def test_a_sender_learns_nothing_about_a_silent_machine():
     need_iptables("the benchmark")
     refused = ["ConnectionRefusedError"] * 2
@@ -92,7 +145,7 @@ def test_new_results_replace_only_their_own_part_of_the_page():
         with_results(page, "d", "new\n")
 
 
-@pytest.mark.parametrize("name", ["bench", "simulated", "outputs"])
+@pytest.mark.parametrize("name", ["bench", "fleet", "simulated", "outputs"])
 def test_the_page_has_a_place_for_each_table(name):
     assert "\nnew results\n" in with_results(PAGE.read_text(), name, "new results")
 
