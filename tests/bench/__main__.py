@@ -144,9 +144,12 @@ def measure(
             continue
         with Lab() as lab:
             cluster = Cluster(start_agents(lab, [kind] * sizes[setup.size], setup, network), network, seconds)
-            joined_ms = outages.join_in_turn(cluster) if setup.size == "fleet" else measures.join(cluster)
-            if setup.join_row:
-                numbers[setup.join_row] = joined_ms
+            if setup.size == "fleet":
+                outages.join_in_turn(cluster)
+            elif setup.join_row:
+                numbers[setup.join_row] = measures.join(cluster)
+            else:
+                measures.join(cluster)
             if steps:
                 time.sleep(setup.settling * seconds)
             for step, rows in steps.items():

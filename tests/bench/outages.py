@@ -13,28 +13,28 @@ from tests.support.processes import Agent, Watch, alive
 
 LOST_SHARE = 0.3
 APART = 3.75  # The duration of a partition, as a multiple of the duration of a measurement: 15 s by default.
+AFTERMATH = 3.0  # The time for which false failures still count, in the same unit. It exceeds a suspicion timeout.
 POLL_S = 0.05  # More frequent requests would take CPU time from the agents.
 AGREEMENT_MAX_S = 400.0  # Serf may need several push/pulls, which are 90 s apart among 100 members.
 
 
-def join_in_turn(cluster: Cluster) -> float:
-    """Join the agents one after another, and return the milliseconds until each lists all members.
+def join_in_turn(cluster: Cluster) -> None:
+    """Join the agents one after another, and wait until each lists all members.
 
     Each joins twice, so that an agent which gossip has missed need not wait for its periodic push/pull.
     """
     first, *others = cluster.agents
-    began = time.monotonic()
     for agent in 2 * others:
         agent.join(first.gossip)
     with ExitStack() as stack:
-        return 1000 * (agreed_at(_connect(cluster.agents, stack), alive(cluster.agents)) - began)
+        agreed_at(_connect(cluster.agents, stack), alive(cluster.agents))
 
 
 def lost_rack(cluster: Cluster) -> tuple[float, float, int]:
     """Kill LOST_SHARE of the agents and drop their packets, as if they had lost power.
 
-    Return the seconds until all others know, the milliseconds of CPU that each of those has used by the time that the
-    gossip has ended, and the number of them that were declared failed.
+    Return the seconds until all others know, the milliseconds of CPU that each of those has used until
+    `cluster.seconds` later, and the number of them that were declared failed.
     """
     count = round(LOST_SHARE * len(cluster.agents))
     lost, survivors = cluster.agents[:count], cluster.agents[count:]
@@ -49,7 +49,9 @@ def lost_rack(cluster: Cluster) -> tuple[float, float, int]:
             agent.signal(signal.SIGKILL)
         duration_s = agreed_at(observers, expected) - began
         time.sleep(cluster.seconds)
-        return duration_s, 1000 * (cpu_s(survivors) - cpu_before) / len(survivors), len(failed_among(watches))
+        cpu_ms = 1000 * (cpu_s(survivors) - cpu_before) / len(survivors)
+        time.sleep((AFTERMATH - 1) * cluster.seconds)
+        return duration_s, cpu_ms, len(failed_among(watches))
 
 
 def healed_partition(cluster: Cluster) -> tuple[float, int]:
@@ -68,12 +70,12 @@ def healed_partition(cluster: Cluster) -> tuple[float, int]:
             time.sleep(APART * cluster.seconds)
         began = time.monotonic()
         duration_s = agreed_at(observers, alive(cluster.agents)) - began
-        time.sleep(cluster.seconds)  # The agents hold member events back for up to 3 s, to coalesce them.
+        time.sleep(AFTERMATH * cluster.seconds)
         return duration_s, sum(len(failed_among(watches)) for watches in sides)
 
 
 def agreed_at(observers: Sequence[Rpc], expected: Mapping[str, str]) -> float:
-    """Wait until all agents list the `expected` statuses, and return the monotonic time at which the last one did.
+    """Wait until all agents list the `expected` statuses, and return the monotonic time by which all had shown them.
 
     A list that was right can become wrong again, so the wait ends only after a further pass that finds no wrong one.
     """

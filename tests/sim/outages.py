@@ -34,6 +34,15 @@ def healing(run: Run) -> None:
     run.expect(max(sizes) <= PACKET_BYTES_MIN, f"a packet had {max(sizes)} bytes")
 
 
+def lost_while_healing(run: Run) -> None:
+    """A machine loses its power just as a partition heals, when dead messages are distrusted. All still learn of it."""
+    world = _warm(run.new_world())
+    world.split(_pick(world, run.nodes // 2))
+    world.run_for(15.0)
+    world.heal()
+    _lose(run, _pick(world, 1))
+
+
 def tenth_lost(run: Run) -> None:
     """A tenth of the machines lose their power at once. All others soon know it."""
     _lose(run, _pick(_warm(run.new_world()), run.nodes // 10))

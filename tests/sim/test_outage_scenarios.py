@@ -21,7 +21,12 @@ def test_a_healing_partition_fails_no_member_on_its_own_side(nodes, seed):
 @pytest.mark.slow
 def test_it_would_if_dead_messages_were_believed(monkeypatch):
     monkeypatch.setattr(ClaimVerifier, "_verify_death", lambda self, member, *claim: self._states.on_dead(*claim))
+    monkeypatch.setattr(ClaimVerifier, "_was_just_unreachable", lambda self, name, now: False)
     assert "false failures" in play("healing", Settings(nodes=60)).problems[0]
+
+
+def test_a_machine_that_is_lost_while_a_partition_heals_is_known_within_two_suspicion_timeouts():
+    assert number(passing_run("lost-while-healing"), "all_know_after_s") <= 10.4
 
 
 def median_of(fact, runs):

@@ -17,7 +17,8 @@ incarnation is high enough. gossipd holds back five kinds, and first asks the no
   healed. It is forwarded to the member with a ping, and takes effect only if the member does not acknowledge.
 
 While a partition heals, refutations and acks can take seconds. So a dead message whose author has itself just been
-unreachable only makes the member suspect, as a dead entry in a push/pull does.
+unreachable can start a suspicion, but neither confirms nor ends one. A suspicion that only such members have raised
+does not spare a later dead message its ping.
 
 Pings have random sequence numbers and push/pulls use TCP, so a forger who cannot see the traffic cannot fake the
 result. The exception is a refused port, which confirms a dead message at once. Pings and push/pulls are limited in rate
@@ -328,7 +329,7 @@ class ClaimVerifier:
         """Apply a dead message, unless its incarnation is far from the known one.
 
         The leave message of another member that is up is held back, to give that member a chance to refute it. So is a
-        dead message that no suspicion has preceded. One whose author was just unreachable only starts a suspicion.
+        dead message that no suspicion has preceded. One whose author was just unreachable at most starts a suspicion.
         """
         if self._reject_if_far_off(dead, now, out):
             return
@@ -344,7 +345,7 @@ class ClaimVerifier:
             self._states.on_dead(dead, source, now, out)
         elif not self._was_just_unreachable(dead.source, now):
             self._verify_death(member, dead, source, now, out)
-        elif member.state == ALIVE:
+        elif member.state == ALIVE or dead.incarnation > member.incarnation:
             self._states.on_suspect(Suspect(dead.incarnation, dead.node, dead.source), source, now, out)
 
     def _was_just_unreachable(self, name: str, now: float) -> bool:
@@ -370,6 +371,7 @@ class ClaimVerifier:
             and not suspicion.acked
             and member.incarnation == dead.incarnation
             and now >= suspicion.started + self._config.probe_interval_s
+            and not all(self._was_just_unreachable(accuser, now) for accuser in suspicion.accusers)
         )
         pending = self._pending_deaths.get(member.name)
         if is_expected:

@@ -33,7 +33,7 @@ class Probe:
     tcp_result: ProbeResult = ProbeResult.NO_EVIDENCE  # The TCP ping may set TCP_ONLY, STUCK or KEY_MISMATCH.
     dialled: bool = False  # True if the TCP ping has been started.
     tcp_pending: bool = False  # True from then until its result arrives.
-    in_overtime: bool = False  # True if the probe has passed its deadline, and only waits for that result.
+    in_overtime: bool = False  # True if the probe has been extended to wait for that result.
     tcp_failure: ExchangeFailure | None = None  # The failure of the TCP ping, once it has ended with one.
     send_error: str = ""  # The reason why the ping could not leave this machine, or "".
     sign_of_life: bool = False  # True after a ping, a late ack or an uncounted refusal from the member's machine.

@@ -599,6 +599,23 @@ def test_an_author_is_believed_again_one_suspicion_timeout_after_its_refutation(
     assert bench.bea.state == state
 
 
+def test_a_newer_death_from_an_unreachable_author_restarts_the_suspicion():
+    bench = ClaimBench()
+    for name in ("bea", "cal"):
+        bench.states.on_suspect(Suspect(1, name, "me"), None, 5.0, bench.out)
+    bench.receive(Dead(2, "bea", "cal"))
+    assert (bench.bea.incarnation, bench.states.suspicions["bea"].started) == (2, 10.0)
+
+
+def test_a_death_is_verified_if_only_unreachable_members_have_raised_the_suspicion():
+    bench = ClaimBench()
+    bench.add("dan")
+    bench.member("cal").set_state(DEAD, 5.0, "")
+    bench.states.on_suspect(Suspect(1, "bea", "cal"), None, 10.0 - bench.config.probe_interval_s, bench.out)
+    bench.receive(Dead(1, "bea", "dan"))
+    assert bench.bea.state == SUSPECT and bench.sent(Dead, bench.bea.address) == [Dead(1, "bea", "dan")]
+
+
 def test_a_refused_port_confirms_a_death_at_once() -> None:
     bench = ClaimBench()
     bench.receive(Dead(1, "bea", "cal"))
