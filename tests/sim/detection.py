@@ -8,6 +8,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.events import MEMBER_FAILED
 from gossipd.core.swim.probe_history import REFUTATION_MEMORY_S
 from gossipd.core.swim.state import MemberStates
+from gossipd.core.swim.suspicion import min_timeout_s
 from gossipd.core.swim.table import SUSPECT
 from gossipd.core.wire.messages import Alive
 from tests.sim.checkers import crashes_missed, everyone_sees, first_event_times
@@ -45,6 +46,9 @@ def silence(run: Run) -> None:
         world.restart(name)
         world.join(name, f"n{(trial + 1) % run.nodes}")
         world.wait_for(lambda name=name: everyone_sees(world, name, "alive"), run.seconds, 0.25)
+        # The verdicts of a member that has just returned do not count, so the next trial would not be independent.
+        swim = world.hosts[name].core.config.swim
+        world.run_for(min_timeout_s(swim.suspicion_mult, run.nodes, swim.probe_interval_s))
     run.facts["first_s"] = round(min(durations), 3)
     run.facts["mean_s"] = round(mean(durations), 3)
     run.facts["last_s"] = round(max(durations), 3)
