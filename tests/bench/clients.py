@@ -42,6 +42,11 @@ class Rpc(Connection):
         return list(self._unpacker)
 
 
+def connect(agents: Sequence[Agent], stack: ExitStack) -> list[Rpc]:
+    """Return a client for each agent. `stack` closes them."""
+    return [stack.enter_context(Rpc(agent)) for agent in agents]
+
+
 class Events:
     """Sends user events through the first agent, and records when each has reached all agents.
 
@@ -49,7 +54,7 @@ class Events:
     """
 
     def __init__(self, agents: Sequence[Agent], stack: ExitStack) -> None:
-        self._streams = [stack.enter_context(Rpc(agent)) for agent in agents]
+        self._streams = connect(agents, stack)
         for stream in self._streams:
             stream.call("stream", {"Type": "user"})
         time.sleep(0.1)  # Serf subscribes only after it has replied.

@@ -12,7 +12,7 @@ from math import ceil
 from pathlib import Path
 from statistics import median
 
-from tests.bench.clients import Events, Rpc, complete_members, start_query, wait_for_stats
+from tests.bench.clients import Events, Rpc, complete_members, connect, start_query, wait_for_stats
 from tests.bench.network import OwnNetwork
 from tests.support.processes import ROOT, Agent, Gossipd, Serf
 from tests.support.rpc import ask
@@ -42,8 +42,8 @@ def join(cluster: Cluster) -> float:
     """Make all agents join the first one at once, and return the milliseconds until each lists all members."""
     agents = cluster.agents
     with ExitStack() as stack:
-        observers = [stack.enter_context(Rpc(agent)) for agent in agents]
-        joiners = [stack.enter_context(Rpc(agent)) for agent in agents[1:]]
+        observers = connect(agents, stack)
+        joiners = connect(agents[1:], stack)
 
         def run() -> None:
             for joiner in joiners:
@@ -171,7 +171,7 @@ def lossy_queries(cluster: Cluster) -> tuple[float]:
 def killed_process(cluster: Cluster) -> tuple[float]:
     """Kill the last agent, and return the seconds until all others list it as failed."""
     with ExitStack() as stack:
-        observers = [stack.enter_context(Rpc(agent)) for agent in cluster.agents[:-1]]
+        observers = connect(cluster.agents[:-1], stack)
         cluster.agents[-1].kill()
         return (timed_ms(lambda: wait_for_stats(observers, "failed", 1)) / 1000,)
 

@@ -7,9 +7,9 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 
-from tests.bench.clients import Rpc
+from tests.bench.clients import Rpc, connect
 from tests.bench.measures import Cluster, cpu_s
-from tests.support.processes import Agent, Watch, alive
+from tests.support.processes import Watch, alive
 
 LOST_SHARE = 0.3
 APART = 3.75  # The duration of a partition, as a multiple of the duration of a measurement: 15 s by default.
@@ -27,7 +27,7 @@ def join_in_turn(cluster: Cluster) -> None:
     for agent in 2 * others:
         agent.join(first.gossip)
     with ExitStack() as stack:
-        agreed_at(_connect(cluster.agents, stack), alive(cluster.agents))
+        agreed_at(connect(cluster.agents, stack), alive(cluster.agents))
 
 
 def lost_rack(cluster: Cluster) -> tuple[float, float, int]:
@@ -41,7 +41,7 @@ def lost_rack(cluster: Cluster) -> tuple[float, float, int]:
     expected = alive(survivors) | {agent.name: "failed" for agent in lost}
     watches = [agent.watch("member-failed") for agent in survivors]
     with ExitStack() as stack:
-        observers = _connect(survivors, stack)
+        observers = connect(survivors, stack)
         cpu_before = cpu_s(survivors)
         stack.enter_context(cluster.network.silencing(*(agent.host for agent in lost)))
         began = time.monotonic()
@@ -65,7 +65,7 @@ def healed_partition(cluster: Cluster) -> tuple[float, int]:
         for side in cluster.network.sides
     ]
     with ExitStack() as stack:
-        observers = _connect(cluster.agents, stack)
+        observers = connect(cluster.agents, stack)
         with cluster.network.partitioned():
             time.sleep(APART * cluster.seconds)
         began = time.monotonic()
@@ -102,7 +102,3 @@ def failed_among(watches: Sequence[Watch]) -> set[str]:
 
 def _statuses(observer: Rpc) -> dict[str, str]:
     return {member["Name"]: member["Status"] for member in observer.ask("members")["Members"]}
-
-
-def _connect(agents: Sequence[Agent], stack: ExitStack) -> list[Rpc]:
-    return [stack.enter_context(Rpc(agent)) for agent in agents]
