@@ -43,6 +43,20 @@ def lost_while_healing(run: Run) -> None:
     _lose(run, _pick(world, 1))
 
 
+def lost_after_return(run: Run) -> None:
+    """A machine loses its power just after half of the others have returned, whose dead messages are distrusted."""
+    world = _warm(run.new_world())
+    last, *returning = _pick(world, 1 + run.nodes // 2)
+    for name in returning:
+        world.silence(name)
+    run.agree(RECOVERY_S_MAX, STEP_S)
+    for name in returning:
+        world.restart(name)
+        world.join(name, last)
+    run.agree(RECOVERY_S_MAX, STEP_S)
+    _lose(run, [last])
+
+
 def tenth_lost(run: Run) -> None:
     """A tenth of the machines lose their power at once. All others soon know it."""
     _lose(run, _pick(_warm(run.new_world()), run.nodes // 10))

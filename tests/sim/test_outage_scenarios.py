@@ -29,6 +29,10 @@ def test_a_machine_that_is_lost_while_a_partition_heals_is_known_within_two_susp
     assert number(passing_run("lost-while-healing"), "all_know_after_s") <= 10.4
 
 
+def test_a_machine_that_is_lost_just_after_others_have_returned_is_known_within_two_suspicion_timeouts():
+    assert number(passing_run("lost-after-return"), "all_know_after_s") <= 10.4
+
+
 def median_of(fact, runs):
     return median(number(run, fact) for run in runs)
 
