@@ -25,12 +25,10 @@ def test_it_would_if_dead_messages_were_believed(monkeypatch):
     assert "false failures" in play("healing", Settings(nodes=60)).problems[0]
 
 
-def test_a_machine_that_is_lost_while_a_partition_heals_is_known_within_two_suspicion_timeouts():
-    assert number(passing_run("lost-while-healing"), "all_know_after_s") <= 10.4
-
-
-def test_a_machine_that_is_lost_just_after_others_have_returned_is_known_within_two_suspicion_timeouts():
-    assert number(passing_run("lost-after-return"), "all_know_after_s") <= 10.4
+@pytest.mark.parametrize("seed", seeds(5))
+@pytest.mark.parametrize("scenario", ["lost-while-healing", "lost-after-return"])
+def test_a_machine_that_is_lost_while_verdicts_are_distrusted_is_known_within_two_suspicion_timeouts(scenario, seed):
+    assert number(passing_run(scenario, seed=seed), "all_know_after_s") <= 10.4
 
 
 def median_of(fact, runs):
