@@ -26,9 +26,9 @@ def test_it_would_if_dead_messages_were_believed(monkeypatch):
 
 
 @pytest.mark.parametrize("seed", seeds(5))
-@pytest.mark.parametrize("scenario", ["lost-while-healing", "lost-after-return"])
-def test_a_machine_that_is_lost_while_verdicts_are_distrusted_is_known_within_two_suspicion_timeouts(scenario, seed):
-    assert number(passing_run(scenario, seed=seed), "all_know_after_s") <= 10.4
+def test_a_machine_that_is_lost_while_verdicts_are_distrusted_is_known_within_two_suspicion_timeouts(seed):
+    for run in passing_run("lost-while-healing", seed=seed), passing_run("lost-after-return", seed=seed):
+        assert number(run, "all_know_after_s") <= 10.4
 
 
 def median_of(fact, runs):
