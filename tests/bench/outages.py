@@ -80,18 +80,17 @@ def agreed_at(observers: Sequence[Rpc], expected: Mapping[str, str]) -> float:
     A list that was right can become wrong again, so the wait ends only after a further pass that finds no wrong one.
     """
     deadline = time.monotonic() + AGREEMENT_MAX_S
-    agreed = time.monotonic()
-    is_settled = False
-    while not is_settled:
+    agreed = None
+    while True:
         is_settled = True
         for observer in observers:
             while wrong := _statuses(observer).items() ^ expected.items():
                 assert time.monotonic() < deadline, f"after {AGREEMENT_MAX_S:g} s, a list differs in {sorted(wrong)}"
                 is_settled = False
                 time.sleep(POLL_S)
-        if not is_settled:
-            agreed = time.monotonic()
-    return agreed
+        if is_settled and agreed is not None:
+            return agreed
+        agreed = time.monotonic()
 
 
 def failed_among(watches: Sequence[Watch]) -> set[str]:

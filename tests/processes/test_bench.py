@@ -118,6 +118,13 @@ def test_the_wait_for_agreement_continues_if_a_right_list_becomes_wrong_again(mo
     assert relapsing.statuses == []
 
 
+def test_lists_that_are_right_at_once_are_also_read_again(monkeypatch):
+    monkeypatch.setattr(outages, "POLL_S", 0.0)
+    relapsing = ChangingList("alive", "failed")
+    outages.agreed_at([relapsing], {"bea": "alive"})
+    assert relapsing.statuses == []
+
+
 @pytest.mark.slow
 def test_a_sender_learns_nothing_about_a_silent_machine():
     need_iptables("the benchmark")
