@@ -8,7 +8,7 @@ from gossipd.core.addresses import pack_ip
 from gossipd.core.commands import CheckPaths, Join
 from gossipd.core.diagnosis.diagnosis import UNUSUAL_MAX
 from gossipd.core.diagnosis.evidence.hints import KEPT_INTERVALS
-from gossipd.core.diagnosis.paths.on_demand import WAITING_MAX
+from gossipd.core.diagnosis.paths.on_demand import ACKS_NEEDED, SLOW_GAP_TIMEOUTS, WAITING_MAX
 from gossipd.core.diagnosis.paths.path import PINGS_KEPT
 from gossipd.core.swim.config import PROFILES
 from gossipd.errors import CommandError
@@ -290,9 +290,11 @@ def test_a_slow_node_gets_no_background_checks_and_few_pings_from_status():
     world.run_for(120.0)
     assert [key for key in costs.packets if key[0] == SICK] == []
     sent = []
-    world.taps.append(lambda host, data, to: sent.append(data) if host.name == "n0" and to[0] == "10.0.0.1" else None)
+    world.taps.append(lambda host, _, to: sent.append(world.now) if host.name == "n0" and to[0] == "10.0.0.1" else None)
     check(world, "n0")
-    assert 0 < len(sent) <= 12
+    gap_s = SLOW_GAP_TIMEOUTS * world.hosts["n0"].core.config.swim.probe_timeout_s
+    # Each of the three kinds of trial is repeated once per gap, until the node has responded to it.
+    assert len(sent) <= 3 * (1 + (sent[-1] - sent[0]) // gap_s) < ACKS_NEEDED
 
 
 def test_members_are_not_blamed_for_a_stall_of_the_node_that_tests_them():
