@@ -8,7 +8,7 @@ from gossipd.core.addresses import pack_ip
 from gossipd.core.commands import CheckPaths, Join
 from gossipd.core.diagnosis.diagnosis import UNUSUAL_MAX
 from gossipd.core.diagnosis.evidence.hints import KEPT_INTERVALS
-from gossipd.core.diagnosis.paths.on_demand import ACKS_NEEDED, SLOW_GAP_TIMEOUTS, WAITING_MAX
+from gossipd.core.diagnosis.paths.on_demand import SLOW_GAP_TIMEOUTS, WAITING_MAX
 from gossipd.core.diagnosis.paths.path import PINGS_KEPT
 from gossipd.core.swim.config import PROFILES
 from gossipd.errors import CommandError
@@ -294,7 +294,7 @@ def test_a_slow_node_gets_no_background_checks_and_few_pings_from_status():
     check(world, "n0")
     gap_s = SLOW_GAP_TIMEOUTS * world.hosts["n0"].core.config.swim.probe_timeout_s
     # Each of the three kinds of trial is repeated once per gap, until the node has responded to it.
-    assert len(sent) <= 3 * (1 + (sent[-1] - sent[0]) // gap_s) < ACKS_NEEDED
+    assert len(sent) <= 3 * (1 + (sent[-1] - sent[0]) // gap_s) <= 15
 
 
 def test_members_are_not_blamed_for_a_stall_of_the_node_that_tests_them():
