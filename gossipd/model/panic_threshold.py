@@ -8,7 +8,7 @@ exception a panic threshold. The rules are:
 * Failures form a group if each follows the previous one within TOGETHER_S. The members of a group stay in the file if
   they outnumber the selected members that are alive. Otherwise they are dropped.
 * A member that has been out of the file for longer than TOGETHER_S returns only when it is alive again.
-* A member that failed before the daemon started belongs to no group. It stays only if the file already lists it and no
+* A member that failed while the daemon was down belongs to no group. It stays only if the file already lists it and no
   selected member is alive.
 
 These groups are not the incidents of incidents.py, which only shape reports. Their gap is shorter, because separate
@@ -35,8 +35,8 @@ KEEPS_FAILED_MEMBERS = "gossipctl: failed members stay in the file"
 class ListedMember(Protocol):
     """The attributes of a member that this module reads. The daemon's and the client's member classes both have them.
 
-    `since` is the time of the last status change, or None from Serf's agent. `incarnation` is 0 for a member that is
-    known only from the snapshot.
+    `since` is the time of the last status change, or None from Serf's agent. `incarnation` is 0 for a member whose
+    departure the daemon did not see. Its `since` is then later than the departure.
     """
 
     @property
@@ -57,7 +57,7 @@ M = TypeVar("M", bound=ListedMember)
 class Failure(NamedTuple):
     """The state of one failed member that is carried from one version of a file to the next."""
 
-    failed_at: float | None  # None if the member failed before the daemon started
+    failed_at: float | None  # None if the member failed while the daemon was down
     out_since: float | None  # when the member was dropped from the file; None while it is listed
 
 
@@ -94,14 +94,12 @@ def serving_members(
         if member.status == "failed"
     }
     alive_count = sum(member.status not in GONE for member in selected)
-    departure_times = sorted(
-        member.since for member in selected if member.status in GONE and member.since is not None and member.incarnation
-    )
+    departure_times = sorted(member.since for member in selected if member.status in GONE and member.since is not None)
     candidate_failures = {member.name: failures[member.name] for member in candidates if member.name in failures}
 
     staying: set[str] = set()
     if not alive_count:
-        # Members that failed before the daemon started may not have failed together. They only keep the file from
+        # Members that failed while the daemon was down may not have failed together. They only keep the file from
         # becoming empty.
         listed_with_unknown_time = Failure(failed_at=None, out_since=None)
         staying.update(name for name, failure in candidate_failures.items() if failure == listed_with_unknown_time)
@@ -137,7 +135,7 @@ def _current_failure(member: ListedMember, recorded: Failure | None, now: float,
     out_since = None if in_file else now
     if member.since is None:  # Serf's agent does not report when a member failed
         return recorded or Failure(now, out_since)
-    if not member.incarnation:  # the member is known only from the snapshot
+    if not member.incarnation:  # the daemon did not see the failure
         return recorded or Failure(None, out_since)
     if recorded and recorded.failed_at is not None and abs(recorded.failed_at - member.since) <= SAME_TIME_S:
         return recorded

@@ -73,19 +73,21 @@ def test_a_snapshot_is_taken_over_and_given_back(lab, first):
 
 
 def test_serf_skips_what_only_gossipd_writes(lab):
-    """Failed members: gossipd remembers them in lines that Serf takes for comments."""
+    """Failed and left members: gossipd remembers them in lines that Serf takes for comments."""
     g, s, x = lab.gossipd("g"), lab.serf("s"), as_gossipd(lab)
-    lab.start_cluster(g, s, x)
+    old = lab.gossipd("old")
+    lab.start_cluster(g, s, x, old)
+    assert old.ctl("leave")[0] == 0
     wait_until(lambda: set(remembered(lab).alive) == {"g", "s", "x"}, "all three are in the snapshot")
     s.kill()
     wait_until(lambda: set(remembered(lab).failed) == {"s"}, "s is remembered as failed")
     x.kill()
-    assert "\n# failed: s " in the_file(lab).read_text()
+    assert all(f"\n# {start} " in the_file(lab).read_text() for start in ("failed: s", "left: old", "since: old"))
     x = as_serf(lab, x.host)
     x.start()
     wait_until(lambda: x.statuses().get("g") == "alive", "x has found g")
     x.wait_for_log("previously known node: g")
-    assert "previously known node: s" not in x.log_text()
+    assert "previously known node: s" not in x.log_text() and "previously known node: old" not in x.log_text()
     assert "nrecognized" not in x.log_text()
 
 

@@ -16,6 +16,7 @@ from gossipd.ctl.main import main as gossipctl
 from gossipd.daemon.main import main as gossipd
 from tests.support.jsondocs import SCHEMAS
 from tests.support.processes import ROOT
+from tests.support.serf import replay
 
 EARLIER = ROOT / "tests/vectors/earlier"
 FIRST_KEY, SECOND_KEY = "AAECAwQFBgcICQoLDA0ODw==", "EBESExQVFhcYGRobHB0eHw=="
@@ -85,3 +86,35 @@ def test_the_state_of_a_node_is_restored(lab, monkeypatch, version, tags, keys):
         assert sorted(client.list_keys().keys) == keys
         assert int(client.stats()["serf"]["member_time"]) > 5, "older messages are known"
     assert "members=2 failed=1 clock=5 event_clock=1 query_clock=3" in agent.log_text()
+
+
+WITH_TAGS = {"web2": ("failed", "web"), "db3": ("failed", "db")}
+
+
+@pytest.mark.parametrize(
+    ("number", "others"),
+    [
+        (2, WITH_TAGS),
+        (3, {**WITH_TAGS, "off5": ("left", "off")}),
+        (4, {**WITH_TAGS, "off5": ("left", "off"), "old4": ("left", "old")}),
+    ],
+)
+def test_the_members_of_each_format_are_restored_and_stored_again(lab, monkeypatch, number, others):
+    original = EARLIER / f"state/format-{number}"
+    state = shutil.copytree(original, lab.directory / "state")
+    state.chmod(0o700)
+    monkeypatch.setenv("STATE_DIRECTORY", str(state))
+    agent = lab.gossipd("web1", key=FIRST_KEY, tags={"role": "web"})
+    agent.start()
+    with agent.client() as client:
+        members = {member.name: member for member in client.members(unlisted=True)}
+        assert members.pop("web1").tags == {"role": "web", "zone": "b", "note": "Zo\u00eb's"}
+        assert {member.name: (member.status, member.tags["role"]) for member in members.values()} == others
+        assert sorted(client.list_keys().keys) == [FIRST_KEY, SECOND_KEY]
+        assert list(client.failure_ages()) == ["db3"]
+    agent.signal(signal.SIGTERM)
+    agent.wait_for_exit()
+    before, after = (replay((folder / "snapshot").read_bytes()) for folder in (original, state))
+    assert (after.failed, after.left, after.stopped) == (before.failed, before.left, before.stopped)
+    times = {name: pytest.approx(time.since, abs=1.0) for name, time in before.times.items()}
+    assert {name: time.since for name, time in after.times.items()} == times

@@ -238,7 +238,7 @@ TEXTS = {
             "only NAME. Nodes that are unreachable now forget the members when they are back. A forgotten member "
             "that is started again joins as a new one. "
             "--failed-for selects the members that are failed or missing; with names, it selects among them. The "
-            "time counts from when this daemon learned of the failure, and starts again when the daemon restarts. "
+            "time counts from when this daemon learned of the failure, also across restarts. "
             "It is no error if no member matches. While no member responds to this node, those that fell silent "
             "at about that time are kept unless you name them, because this node may be the one that is cut off. "
             "The lists of members that run Serf are read to verify the result. "

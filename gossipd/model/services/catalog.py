@@ -136,7 +136,7 @@ class Catalog(Generic[M]):
     def _serving(self, service: str, members: list[M]) -> list[M]:
         """Return those of a service's `members` that the panic threshold keeps.
 
-        Members that failed before the daemon started count as listed, which keeps them while no other one is alive.
+        Members that failed while the daemon was down count as listed, which keeps them while no other one is alive.
         """
         failed = [member for member in members if member.status == "failed"]
         before = self._history.pop(service, {})

@@ -24,6 +24,7 @@ class Keyrings(FakeBackend):
         self.rings = {member.name: [OLD] for member in self.member_list}
         self.errors: dict[str, str] = {}  # what each member responds instead of carrying out a command
         self.silent: set[str] = set()  # the members that carry out commands, but whose responses are lost
+        self.departed: dict[str, tuple[str, str]] = {}  # what the responses say about departed members
         self.before: dict[int, object] = {}  # functions to call before the command with this number, counted from 1
         self.after: dict[int, object] = {}
         self.now = 1000.0
@@ -45,7 +46,7 @@ class Keyrings(FakeBackend):
     def change(self, action: str, key: bytes) -> KeyOutcome:
         """Carry out a key command on all live members."""
         live = [member.name for member in self.member_list if member.status == "alive"]
-        outcome = KeyOutcome(len(live), keys=Counter(), primaries=Counter())
+        outcome = KeyOutcome(len(live), keys=Counter(), primaries=Counter(), departed=dict(self.departed))
         for name in live:
             ring = self.rings[name]
             error = self.errors.get(name) or _change_ring(ring, action, key)

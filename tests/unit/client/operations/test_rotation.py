@@ -249,3 +249,12 @@ def test_a_rotation_gives_up_if_an_old_key_keeps_coming_back(rotate, cluster):
     with pytest.raises(OldKeysRemain):
         rotate()
     assert cluster.actions.count("remove") == rotation.LISTINGS_MAX
+
+
+def test_a_departed_member_counts_even_if_the_repetition_of_a_step_does_not_name_it(rotate, cluster):
+    cluster.departed["db"] = ("left", "beta")
+    cluster.silent.add("gamma")
+    cluster.after[1] = cluster.departed.clear
+    cluster.before[2] = cluster.silent.clear
+    assert missing_after(rotate) == {"db": Absence("left", listed_by="beta")}
+    assert cluster.actions == "list list"
