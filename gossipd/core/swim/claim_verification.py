@@ -132,6 +132,11 @@ class ClaimVerifier:
                 case LeaveTimer(name):
                     self._on_leave_timer(name, now, out)
 
+    def discard_leaves(self) -> None:
+        """Drop the leave messages that are held back. All other claims end with their pings."""
+        self._timers.cancel(*map(LeaveTimer, self._pending_leaves))
+        self._pending_leaves.clear()
+
     # Alive messages
 
     def on_alive(

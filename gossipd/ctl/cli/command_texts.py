@@ -421,19 +421,24 @@ TEXTS = {
     "keys": CommandText(
         description=(
             "`keys rotate` installs a new key on all members, switches to it, and removes all other keys. Each "
-            "step starts only when every member has confirmed the previous one. If a member has failed or does "
-            "not respond, the rotation stops and the old keys stay valid. An interrupted rotation is always safe "
-            "to repeat, and then ends with a single key. The repeated rotation first waits as long as a "
+            "step starts only when every member has confirmed the previous one. If a member has failed, has left "
+            "or does not respond, the rotation stops and the old keys stay valid. An interrupted rotation is always "
+            "safe to repeat, and then ends with a single key. The repeated rotation first waits as long as a "
             "concurrent one could take, which is half a minute in a small cluster. To readmit a member that "
-            "missed the change, run `gossipctl invite`. KEY is a key in base64, a fingerprint from `keys list`, "
+            "missed the change, run `gossipctl invite` if you trust it.\nA rotation sends the new key encrypted with "
+            "the old one, so it cannot lock out a stolen or hacked machine. For that, give a new key to `keys "
+            "replace -` on each machine that you trust, over SSH, and then restart gossipd on all of them at the "
+            "same time. The key goes to this daemon only, and replaces all its keys at that restart.\n"
+            "KEY is a key in base64, a fingerprint from `keys list`, "
             "or - to read it from standard input, where other users cannot see it. Exit status 4: the command "
             "failed on some members."
         ),
         examples=(
-            ("gossipctl keys rotate", "replace the cluster's key with a new random one"),
+            ("gossipctl keys rotate", "change the cluster's key to a new random one"),
             ("gossipctl keys list", "show how many members have each key, and how many encrypt with it"),
             ("gossipctl keys list -o json | jq -r '.keys[].fingerprint'", "extract values for a script"),
             ("gossipctl keys rotate - < new.key", "rotate to a key of your own"),
+            ("ssh root@web1 gossipctl keys replace - < new.key", "give web1 a key for its next restart"),
         ),
     ),
     "keygen": CommandText(

@@ -40,12 +40,12 @@ def _with_advice(error: JoinFailed) -> CommandFailed:
             "gossipctl invite",
         ),
         JoinFailure.ONLY_LOCAL_ENCRYPTED: (
-            "the other node has no encryption key, so it needs an invitation. On this node, run:",
+            "the other node has no encryption key, so it needs an invitation. If you trust it, run on this node:",
             "gossipctl invite",
         ),
         JoinFailure.KEY_MISMATCH: (
             "the other node has a different encryption key, or none, so the new machine needs an invitation. "
-            "On a member, run:",
+            "If you trust it, run on a member:",
             "gossipctl invite",
         ),
         JoinFailure.CONNECTION_CLOSED: (

@@ -32,6 +32,20 @@ def three_members() -> list[Member]:
     ]
 
 
+class FakeNextKey:
+    """Stores any key, and needs a restart for the first one."""
+
+    def __init__(self) -> None:
+        self.keys: list[bytes] = []
+
+    def store(self, key, done) -> None:
+        self.keys.append(key)
+        done({"NeedsRestart": len(self.keys) == 1}, "")
+
+    def refuse_to_send(self, key) -> None:
+        pass
+
+
 class FakeInvitations:
     """Invitation commands with one open invitation that has been used once. `accept` succeeds unless `error` is set."""
 
@@ -119,6 +133,7 @@ class FakeBackend:
         self.hearing: list[OnPartialResult] = []  # the callbacks for partial results, one for each query
         self.coordinates: dict[str, Coordinate] = {}
         self.invitations = FakeInvitations()
+        self.next_key = FakeNextKey()
         self.sightings: dict[str, Any] = {"Cluster": "", "Links": [], "Seen": []}
         self.reload_outcome: tuple[object, str] = (Changes([], []), "")
         self.set: list[dict[str, Any]] = []  # returned by `settings`

@@ -769,7 +769,7 @@ def test_a_promise_to_return_outlasts_a_later_intent_without_it():
     assert bench.serf.roster.returning == {"a"}
 
 
-def test_only_alive_members_stay_when_the_departed_are_removed():
+def test_only_this_node_stays_when_the_others_are_removed():
     bench = SerfBench()
     for name in ("alive", "leaving", "left", "failed"):
         bench.member_joins(name)
@@ -779,8 +779,8 @@ def test_only_alive_members_stay_when_the_departed_are_removed():
         bench.member_goes_down(name)
     roster = bench.serf.roster
     assert list(filter(roster.is_active, [*roster.table, "unknown"])) == ["me", "alive", "leaving"]
-    roster.remove_departed(bench.now, bench.out)
-    assert list(roster.table) == ["me", "alive"]
+    roster.remove_others(bench.now, bench.out)
+    assert list(roster.table) == ["me"]
 
 
 def test_members_that_saw_the_same_failure_start_to_reconnect_at_different_times():

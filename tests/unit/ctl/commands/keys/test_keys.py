@@ -285,3 +285,17 @@ def test_ctrl_c_ends_a_rotation(ctl, cluster, monkeypatch):
     monkeypatch.setattr("gossipd.client.operations.rotation.sleep", interrupt)
     cluster.change("install", OTHER)
     assert (ctl("keys", "rotate"), cluster.actions) == ((130, "", ""), "list")
+
+
+# --- replace ---
+
+
+def test_screen_of_replace(transcript, cluster, monkeypatch):
+    text = transcript("keys replace", f"keys replace {KEY}", "keys replace - --force")
+    for written in b"", b"short\n", TEXT + b"\n" + TEXT, b"\xef\xbb\xbf" + TEXT + b"\r\n", TEXT:
+        stdin(monkeypatch, written)
+        text += transcript("keys replace -")
+    monkeypatch.delitem(session.COMMANDS, "replace-key")
+    stdin(monkeypatch, TEXT)
+    assert_screen("keys/replace", text + transcript("keys replace -"))
+    assert (cluster.next_key.keys, cluster.commands) == ([NEW, NEW], [])

@@ -1,0 +1,83 @@
+"""Switches this node to keys that it gets from its administrator or from an invitation.
+
+Members trust all that is encrypted with their key. A node that adopts that key must therefore not pass on what it has
+received under other keys, or without any: one queued key command would give its sender a key of the cluster. A rotation
+is different, because the same members have the old and the new key.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from gossipd.core.commands import AdoptCluster
+from gossipd.core.effects import Effect, Reply
+from gossipd.core.events import MEMBER_JOIN
+from gossipd.core.serf.members.rejoin import Rejoiner
+from gossipd.core.serf.members.roster import Roster
+from gossipd.core.serf.queries.keys import Keys
+from gossipd.core.serf.snapshot import RestoredState, Snapshot
+from gossipd.core.serf.user_events import JoinEventBuffer, UserEvents
+from gossipd.core.swim.memberlist import Memberlist
+
+
+@dataclass(frozen=True, slots=True)
+class Adoption:
+    """Runs the commands `AdoptKey` and `AdoptCluster`. Each takes effect when its keys have been saved."""
+
+    _memberlist: Memberlist
+    _roster: Roster
+    _rejoiner: Rejoiner
+    _keys: Keys
+    _events: UserEvents
+    _join_buffer: JoinEventBuffer
+    _snapshot: Snapshot
+    _restored: RestoredState
+
+    def adopt_key(self, key: bytes, id: int, now: float, out: list[Effect]) -> None:
+        """Make `key` the primary key. If it is the first key of a node that is alone, a new cluster begins."""
+        starts_cluster = self._keys.has_exactly([]) and not self._roster.anyone_else_alive()
+
+        def on_saved(failure: str, now: float, out: list[Effect]) -> None:
+            if starts_cluster and not failure:
+                self._discard_messages(now, out)
+            out.append(Reply(id, error=failure))
+
+        self._keys.adopt(key, on_saved, now, out)
+
+    def adopt_cluster(self, command: AdoptCluster, id: int, now: float, out: list[Effect]) -> None:
+        """Switch to the keys and name of a cluster, and start to search for its given peer."""
+        name_changes = command.cluster != self._memberlist.config.cluster
+        is_same_cluster = not name_changes and (command.is_update or self._keys.has_exactly(command.keys))
+
+        def on_saved(failure: str, now: float, out: list[Effect]) -> None:
+            if not failure:
+                if not is_same_cluster:
+                    self._forget_members(now, out)
+                    self._discard_messages(now, out)
+                if name_changes:
+                    self._memberlist.rename_cluster(command.cluster)
+                    self._snapshot.record_invitation(command.cluster)
+                self._snapshot.record_member(MEMBER_JOIN, command.peer, command.address)
+                self._rejoiner.add(command.peer, command.address, now)
+            out.append(Reply(id, error=failure))
+
+        self._keys.replace(lambda: command.keys, on_saved, now, out)
+
+    def _forget_members(self, now: float, out: list[Effect]) -> None:
+        """Drop all other members, whose records may be forged, and the history in the snapshot."""
+        self._roster.remove_others(now, out)
+        self._memberlist.remove_others(now, out)
+        for entry in tuple(self._roster.departures):
+            self._roster.departures.remove(entry.name)
+            self._snapshot.forget(entry.name)
+        self._events.cancel_resume()
+        self._restored.clear()
+
+    def _discard_messages(self, now: float, out: list[Effect]) -> None:
+        """Drop what has arrived so far, and would be applied or passed on later."""
+        self._keys.begin_generation(now, out)
+        self._join_buffer.discard()
+        self._events.withhold_recent()
+        self._roster.intents.clear()
+        self._roster.pruned.clear()  # missed_prunes.py would broadcast these again.
+        self._memberlist.discard_pending(now, out)
