@@ -15,7 +15,7 @@ import logging
 import os
 import re
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -77,7 +77,6 @@ class InvitationCommands:
         seeds: Seeds,
         snapshot: SnapshotWriter,
         learner: AddressLearner,
-        retire_keys: Callable[[Sequence[bytes]], Awaitable[None]],
     ) -> None:
         self._engine = engine
         self._connect = connect
@@ -86,7 +85,6 @@ class InvitationCommands:
         self._seeds = seeds
         self._snapshot = snapshot
         self._learner = learner
-        self._retire_keys = retire_keys
         self._lock = trio.Lock()
         # The secret and its request are kept until the join succeeds, so that a retry is not counted as another use.
         self._pending: tuple[bytes, Invitee] | None = None
@@ -273,8 +271,6 @@ class InvitationCommands:
             raise CommandError(f"cannot join {format_address(inviter)}: {refusal}")
         cluster = required if ("network", "cluster") in config.explicit else grant.cluster
         self._learner.on_admitted(inviter, inviter_hosts)
-        if old_keys := [key for key in node.keyring.keys if key not in grant.keys]:
-            await self._retire_keys(old_keys)
         # A key rotation may be in progress without this node, so the keys are fetched again after the join.
         for attempt in range(ATTEMPTS_MAX):
             adoption = AdoptCluster(grant.keys, cluster, grant.inviter_name, inviter, is_update=attempt > 0)

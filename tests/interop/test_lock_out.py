@@ -23,7 +23,7 @@ from tests.support.require import need_netns
 
 pytestmark = pytest.mark.slow
 
-FIRST, ROTATED, NEW, FOREIGN = (bytes(range(start, start + 32)) for start in (0, 40, 80, 120))
+FIRST, SECOND, ROTATED, NEW, FOREIGN = (bytes(range(start, start + 32)) for start in (0, 40, 80, 120, 160))
 UDP_PAYLOAD_AT = 28  # after the headers of IPv4 and UDP
 
 
@@ -116,7 +116,7 @@ def repeating(action):
 def recording(place):
     """Yield a list that collects the UDP messages in a namespace that the old keys can decrypt."""
     messages = []
-    envelope = Envelope(Keyring([FIRST, ROTATED, FOREIGN]), b"", False, os.urandom)
+    envelope = Envelope(Keyring([FIRST, SECOND, ROTATED, FOREIGN]), b"", False, os.urandom)
 
     def record(ended):
         with suppress(TimeoutError, WireError):
@@ -168,7 +168,10 @@ def test_a_member_that_keeps_sending_key_commands_is_locked_out(lab):
     with recording(place) as messages:
         start(web1, web2, stolen, down, invited, serf, join=web1)
         wait_until_all_alive(*lab.agents.values())
-        run(web1, "keys rotate -", ROTATED)
+        for key in SECOND, ROTATED:
+            run(web1, "keys rotate -", key)
+        for key in FIRST, SECOND:
+            assert "has had this key before" in web1.ctl("keys", "replace", "-", payload=text(key))[2]
         for agent in web1, web2:
             run(agent, "keys replace -", NEW)
         with stolen.client() as client:
@@ -210,8 +213,9 @@ def test_a_member_that_keeps_sending_key_commands_is_locked_out(lab):
         run(web1, "forget stolen guest")
         assert len(json.loads(run(web1, "keys list -o json"))["keys"]) == 1
         (home(invited) / "gossipd.key").write_text(text(ROTATED))
-        stop(invited)
-        start(invited)
+        (home(down) / "gossipd.key").write_text(text(SECOND))
+        stop(invited, down)
+        start(invited, down)
 
     assert {keys(agent) for agent in trusted} == {(NEW,)} and NEW not in keys(stolen)
     recorded = b"".join(messages)

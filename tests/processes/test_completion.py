@@ -84,7 +84,7 @@ def offered(shell: Shell, line: str) -> set[str]:
 def test_commands_options_and_values_are_offered_by_position(shell):
     assert shell.words("gossipctl memb" + TAB) == ["gossipctl", "members"]
     assert offered(shell, "gossipctl ") == set(COMMANDS)
-    assert offered(shell, "gossipctl keys ") == {"rotate", "list", "install", "use", "remove"}
+    assert offered(shell, "gossipctl keys ") == {"rotate", "replace", "list", "install", "use", "remove"}
     assert offered(shell, "gossipctl keys install ") == offered(shell, "gossipctl event members ") == set()
     assert shell.words("gossipctl --timeout 5 keys ins" + TAB)[3:] == ["keys", "install"]
     assert shell.words("gossipctl rtt --rpc-so" + TAB)[2:] == ["--rpc-socket"]

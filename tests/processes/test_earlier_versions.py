@@ -118,3 +118,10 @@ def test_the_members_of_each_format_are_restored_and_stored_again(lab, monkeypat
     assert (after.failed, after.left, after.stopped) == (before.failed, before.left, before.stopped)
     times = {name: pytest.approx(time.since, abs=1.0) for name, time in before.times.items()}
     assert {name: time.since for name, time in after.times.items()} == times
+
+
+def test_a_member_of_which_only_the_address_is_stored_can_be_forgotten(lab):
+    snapshot = shutil.copy(EARLIER / "state/format-2/snapshot", lab.directory)
+    agent = lab.gossipd("web1", settings={"snapshot": {"path": snapshot}})
+    agent.start()
+    assert [agent.ctl("forget", "off5")[0] for _ in range(2)] == [0, 3]

@@ -65,8 +65,8 @@ class Adoption:
 
     def _forget_members(self, now: float, out: list[Effect]) -> None:
         """Drop all other members, whose records may be forged, and the history in the snapshot."""
+        self._memberlist.remove_others(now, out)  # Handlers learn of this as a failure, not only as a reap.
         self._roster.remove_others(now, out)
-        self._memberlist.remove_others(now, out)
         for entry in tuple(self._roster.departures):
             self._roster.departures.remove(entry.name)
             self._snapshot.forget(entry.name)

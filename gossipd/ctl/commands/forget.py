@@ -19,6 +19,7 @@ from gossipd.client.operations.forget import (
     select_by_age,
     select_by_name,
 )
+from gossipd.client.serf_errors import is_member_unknown
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
 from gossipd.ctl.member_names import suggest_members
@@ -56,6 +57,12 @@ def run(arguments: Arguments) -> int:
     view = read_view(partial(connect, arguments))
     if is_single and words[0] in view.names:
         return _forget_one(words[0], arguments)
+    if is_single and view.forgets_many and _expand_ranges(words, view.names) == words:
+        try:  # The daemon may still search for a member that it has reaped.
+            return _forget_one(words[0], arguments)
+        except ClientError as error:
+            if not is_member_unknown(error, words[0]):
+                raise
     return _forget_selection(_select(view, words, failed_for_s), failed_for_s, arguments)
 
 

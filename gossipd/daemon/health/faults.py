@@ -50,6 +50,7 @@ class Fault:
     reason: str
     advice: Advice
     services: tuple[str, ...] = ()
+    is_shared: bool = True  # If False, other members do not learn of the fault, whatever its cause.
 
 
 @dataclass(slots=True)
@@ -109,7 +110,7 @@ class Faults:
         """Call `poll` whenever the faults are read, which is at least every few seconds. It must be quick."""
         self._polls.append(poll)
 
-    def troubles(self) -> list[Trouble]:
+    def troubles(self, shared_only: bool = False) -> list[Trouble]:
         """Run the checks, and return a trouble for each current fault. Identical faults yield only one."""
         for poll in self._polls:
             with self._guard:
@@ -118,7 +119,7 @@ class Faults:
         self._entries = {key: entry for key, entry in self._entries.items() if now < entry.shown_until}
         starts: dict[Fault, float] = {}
         for entry in self._entries.values():
-            if entry.shown_from <= now:
+            if entry.shown_from <= now and (entry.fault.is_shared or not shared_only):
                 starts.setdefault(entry.fault, entry.since)
         return [
             Trouble(fault.cause, (), since, fault.reason, fault.advice, services=fault.services)

@@ -89,16 +89,16 @@ class Health:
         """
         seen: Counter[TroubleCause] = Counter()
         ranked = []
-        for trouble in self._local_troubles(self._engine.clock()):
+        for trouble in self._local_troubles(self._engine.clock(), shared_only=True):
             ranked.append(((traits_of(trouble.cause).is_harmless, seen[trouble.cause]), trouble))
             seen[trouble.cause] += 1
         return [
             trouble for _, trouble in sorted(ranked, key=lambda entry: entry[0]) if traits_of(trouble.cause).is_shared
         ]
 
-    def _local_troubles(self, now: float) -> list[Trouble]:
+    def _local_troubles(self, now: float, shared_only: bool = False) -> list[Trouble]:
         """Return the faults of the subsystems, and the troubles with this machine's name, settings and address."""
-        troubles = self._engine.faults.troubles()
+        troubles = self._engine.faults.troubles(shared_only)
         if conflict := self._engine.node.name_conflict:
             advice = advise(
                 "stop the other node, or run:", command("hostnamectl set-hostname NAME; systemctl restart gossipd")

@@ -125,7 +125,8 @@ def test_a_thousand_unknown_names_among_ten_thousand_members_take_little_time():
         "query x --node NAME",
     ],
 )
-def test_commands_suggest_a_member_but_do_not_act_on_the_beginning_of_its_name(ctl, line):
+def test_commands_suggest_a_member_but_do_not_act_on_the_beginning_of_its_name(ctl, daemon, line):
+    daemon.backend.unknown_names = {"BET"}
     code, out, err = ctl(*line.replace("NAME", "BET").split())
     assert code == 3 and "; did you mean 'beta'?\n" in err and "beta" not in out
 

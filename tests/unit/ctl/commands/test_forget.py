@@ -103,6 +103,7 @@ def test_screen_of_forgotten_members(transcript, backend):
 
 
 def test_screen_of_command_lines_that_change_nothing(transcript, backend):
+    backend.unknown_names = {"nobody"}
     text = transcript(
         "forget",
         "forget --failed-for 90",

@@ -272,3 +272,10 @@ def test_the_advice_for_a_node_that_is_alone_names_each_port_once_in_order():
     searched = dict.fromkeys([BEA, (BEA[0], 7946), CID, (CID[0], 900)], REFUSED)
     (trouble,) = Machine(members=1, searched=searched).health.troubles()
     assert "port 900, 7946, 7980 is open" in trouble.advice
+
+
+def test_a_fault_can_be_kept_from_other_members():
+    machine = Machine()
+    machine.faults.report("key", Fault(TroubleCause.RESTART, "waits", (), is_shared=False))
+    assert [trouble.reason for trouble in machine.health.troubles()] == ["waits"]
+    assert machine.health.shared_troubles() == []

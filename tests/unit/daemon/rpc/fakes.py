@@ -7,12 +7,13 @@ from typing import Any
 
 from msgpack import Unpacker, packb
 
-from gossipd.core.commands import Command, QueryOutcome, StartQuery
+from gossipd.core.commands import Command, Forget, QueryOutcome, StartQuery
 from gossipd.core.serf.coordinates import Coordinate
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Done, OnPartialResult
 from gossipd.daemon.settings.reload import Changes
 from gossipd.errors import CommandError
+from gossipd.model.forget_errors import unknown_member_error
 from tests.support.members import build_member
 from tests.support.subsystems import a_session
 
@@ -33,14 +34,14 @@ def three_members() -> list[Member]:
 
 
 class FakeNextKey:
-    """Stores any key, and needs a restart for the first one."""
+    """Stores any key, and reports the second as its current one, and later ones as used before."""
 
     def __init__(self) -> None:
         self.keys: list[bytes] = []
 
     def store(self, key, done) -> None:
         self.keys.append(key)
-        done({"NeedsRestart": len(self.keys) == 1}, "")
+        done({"NeedsRestart": len(self.keys) != 2, "WasUsed": len(self.keys) > 2}, "")
 
     def refuse_to_send(self, key) -> None:
         pass
@@ -139,6 +140,7 @@ class FakeBackend:
         self.set: list[dict[str, Any]] = []  # returned by `settings`
         self.troubles: list[dict[str, Any]] = []  # returned by `health`
         self.left: dict[str, float] = {}  # returned by `health`
+        self.unknown_names: set[str] = set()  # `Forget` is refused for these.
         self.failure_ages: dict[str, float] = {}
 
     def members(self) -> list[Member]:
@@ -169,6 +171,8 @@ class FakeBackend:
     def submit(self, command: Command, done: Done, part: OnPartialResult | None = None) -> None:
         if self.refuse:
             raise CommandError(self.refuse, self.refuse_detail)
+        if isinstance(command, Forget) and command.name in self.unknown_names:
+            raise CommandError(unknown_member_error(command.name))
         self.commands.append(command)
         if part is not None:
             self.hearing.append(part)

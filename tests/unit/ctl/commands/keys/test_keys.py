@@ -292,10 +292,10 @@ def test_ctrl_c_ends_a_rotation(ctl, cluster, monkeypatch):
 
 def test_screen_of_replace(transcript, cluster, monkeypatch):
     text = transcript("keys replace", f"keys replace {KEY}", "keys replace - --force")
-    for written in b"", b"short\n", TEXT + b"\n" + TEXT, b"\xef\xbb\xbf" + TEXT + b"\r\n", TEXT:
+    for written in b"", b"short\n", TEXT + b"\n" + TEXT, b"\xef\xbb\xbf" + TEXT + b"\r\n", TEXT, TEXT:
         stdin(monkeypatch, written)
         text += transcript("keys replace -")
     monkeypatch.delitem(session.COMMANDS, "replace-key")
     stdin(monkeypatch, TEXT)
     assert_screen("keys/replace", text + transcript("keys replace -"))
-    assert (cluster.next_key.keys, cluster.commands) == ([NEW, NEW], [])
+    assert (cluster.next_key.keys, cluster.commands) == ([NEW] * 3, [])
