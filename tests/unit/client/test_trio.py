@@ -195,16 +195,20 @@ def test_calls_work_between_events_and_a_closed_stream_stops(daemon):
 
 
 def test_a_query_that_never_ends_times_out_and_leaves_the_connection_usable(tmp_path):
+    clock = trio.testing.MockClock()
+
     async def main(daemon):
         async with Client(daemon.path, timeout_s=0.05) as client:
             query = await client.query("load", timeout_s=0.05)
+            clock.autojump_threshold = 0  # time passes only while no reply is due
             with pytest.raises(TimedOut):
                 async for _ in query:
                     pass
+            clock.autojump_threshold = float("inf")
             assert await client.stats() and not query._records.wanted
 
     with running_fake_daemon(tmp_path / "s", FakeBackend(slow=True)) as daemon:
-        run(main)(daemon)
+        trio.run(main, daemon, clock=clock)
 
 
 def test_slow_commands_and_queries_get_more_time_than_other_calls(tmp_path):
