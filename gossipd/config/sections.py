@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
+from gossipd.config.check_url import PathOrUrl, Verification
 from gossipd.config.handlers import INTERVAL_S, TIMEOUT_S
 from gossipd.config.services import CHECK_INTERVAL_S
 from gossipd.config.setting import COUNT_MAX, Setting
@@ -38,8 +39,8 @@ DNS_PORT = 8600
 """The default port of the name server, which is also Consul's."""
 DNS_DOMAIN_BYTES_MAX = 63
 """The size limit for `dns.domain`. It leaves most of the 255 bytes of a DNS name for the name of a member."""
-HTTP_PATH_BYTES_MAX = 1024
-"""The size limit for the path that a check requests."""
+CHECK_COUNT_MAX = 1000
+"""The limit for `fall` and `rise`."""
 UNIT_BYTES_MAX = 200
 """The size limit for a service's unit. The name gossipd-drain@UNIT.service must fit into systemd's 255 bytes."""
 
@@ -380,13 +381,18 @@ SERVICE_SETTINGS: dict[str, Setting] = {
         "check is a TCP connection to it. This key is required.",
     ),
     "http": Setting(
-        Text(
-            'a path such as "/health", in which spaces and non-ASCII characters are percent-encoded',
-            bytes_max=HTTP_PATH_BYTES_MAX,
-            pattern=r"(/[!-~]*)?",
-        ),
+        PathOrUrl(),
         "",
-        "Check the service with an HTTP GET request for this path. A status from 200 to 399 passes.",
+        'Check the service with an HTTP GET request for this path, or for a URL such as "https://shop.example/health". '
+        "A status from 200 to 399 passes. The host of a URL is not looked up: it is used for the Host header, SNI and "
+        "the certificate, and the connection goes to the URL's port at this node's advertised address. Only localhost "
+        "and loopback addresses are connected to directly.",
+    ),
+    "tls_verify": Setting(
+        Verification(),
+        True,
+        "How the certificate for an https URL is verified. With true, the system's authorities are trusted. With the "
+        "absolute path of a PEM file, only the certificates in it are. With false, any certificate is accepted.",
     ),
     "run": Setting(
         Text("a command for /bin/sh", pattern=r"(.*\S.*)?"),
@@ -409,10 +415,23 @@ SERVICE_SETTINGS: dict[str, Setting] = {
         "The systemd service that provides this service. The service is down while the unit is not active, and from "
         "5 seconds before systemd stops it. This needs: systemctl enable --now gossipd-drain@UNIT",
     ),
-    "interval": Setting(
-        Seconds(0.1),
-        CHECK_INTERVAL_S,
-        "The time between two checks. A check times out after this time or after 2 seconds, whichever is longer.",
+    "interval": Setting(Seconds(0.1), CHECK_INTERVAL_S, "The time between two checks."),
+    "timeout": Setting(
+        Seconds(0.1, allow_zero=True),
+        0.0,
+        'The time limit for one check. With "0s", it is the interval or 2 seconds, whichever is longer.',
+    ),
+    "fall": Setting(
+        Integer(0, CHECK_COUNT_MAX, "checks"),
+        0,
+        "The service goes down after this many failed checks in a row, one per interval. With 0, a refused connection "
+        "counts at once, and any other failure if a second check, 100 ms later, fails too.",
+    ),
+    "rise": Setting(
+        Integer(1, CHECK_COUNT_MAX, "checks"),
+        1,
+        "The service comes up after this many passed checks in a row, one per interval. If it has failed repeatedly, "
+        "it must also keep passing for up to 30 seconds.",
     ),
 }
 """The keys of a [[service]] table."""

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from gossipd.config.check_url import CheckUrl, parse_url
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import CHECK
 
 CHECK_INTERVAL_S = 1.0
 """The default pause between two checks."""
 CHECK_TIMEOUT_MIN_S = 2.0
-"""A check may take as long as its interval, but at least this long."""
+"""By default, a check may take as long as its interval, but at least this long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,16 +20,30 @@ class Service:
 
     name: str
     port: int
-    http: str = ""  # the path to GET
+    http: str = ""  # the path or URL to GET
     run: str = ""  # a command for /bin/sh -c
     user: str = ""  # the user to run the command as; empty means the daemon's own user
     unit: str = ""  # the name of a systemd service, without ".service"
     interval_s: float = CHECK_INTERVAL_S
+    explicit_timeout_s: float = 0.0  # 0 means that the timeout follows the interval
+    fall: int = 0
+    rise: int = 1
+    tls_verify: bool | str = True  # a string is the path of a CA file
+
+    @property
+    def url(self) -> CheckUrl | None:
+        """`http`, if it is a whole URL."""
+        return parse_url(self.http) if self.http and not self.http.startswith("/") else None
+
+    @property
+    def ca_file(self) -> str:
+        """The file that `tls_verify` names, or ""."""
+        return self.tls_verify if isinstance(self.tls_verify, str) else ""
 
     @property
     def timeout_s(self) -> float:
         """The time limit for one check."""
-        return max(self.interval_s, CHECK_TIMEOUT_MIN_S)
+        return self.explicit_timeout_s or max(self.interval_s, CHECK_TIMEOUT_MIN_S)
 
     @property
     def script(self) -> Handler:

@@ -51,6 +51,10 @@ class ValueType(ABC):
         """Format a value that `read` returned as TOML, on one line."""
         return _inline_toml(value)
 
+    def defect(self, value: object) -> str:
+        """Return what is wrong with a raw value if `expected` may not make that clear, or else ""."""
+        return ""
+
 
 class Text(ValueType):
     """A string that matches all of `pattern` and has at most `bytes_max` bytes in UTF-8 (0 means no limit).
@@ -73,6 +77,11 @@ class Text(ValueType):
         ):
             raise ValueError(self.expected)
         return value
+
+    def defect(self, value: object) -> str:
+        """Return a clause that says that the string is too long, or ""."""
+        is_too_long = isinstance(value, str) and self._bytes_max and not self._fits(value)
+        return f"it is longer than {self._bytes_max} bytes" if is_too_long else ""
 
     def _fits(self, value: str) -> bool:
         """Return True if `value` can be encoded as UTF-8 within the size limit."""
@@ -470,6 +479,8 @@ def _short_repr(value: object) -> str:
         return ""
     if isinstance(value, int) and value.bit_length() > 64:
         return ""  # repr() raises ValueError for an integer with thousands of digits.
+    if isinstance(value, str) and "@" in value.partition("://")[2]:
+        return ""  # This URL may contain a password.
     text = repr(value).lower() if isinstance(value, bool) else repr(value)
     return text if len(text) <= _VALUE_SHOWN_MAX else ""
 

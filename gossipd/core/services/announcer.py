@@ -74,10 +74,10 @@ class Announcer:
         """Return the health of a service, which may not have been announced yet."""
         return self._health[service]
 
-    def record(self, service: str, reason: str, now: float) -> None:
+    def record(self, service: str, reason: str, now: float, *, fall: int = 0, rise: int = 1) -> None:
         """Take the result of a check into account. `reason` is "" for a pass."""
         health = self._health[service]
-        health.record(reason, now)
+        health.record(reason, now, fall=fall, rise=rise)
         if health.reason != self._announced[service] and self._due_at == inf:
             self._due_at = now + self._rng.uniform(0.0, min(self._member_count() * JITTER_PER_MEMBER_S, JITTER_MAX_S))
 

@@ -2,10 +2,10 @@
 
 Each change costs a broadcast, and an event on every member, so the state changes less often than the results do:
 
-* A refused connection and a stopped unit count immediately. Any other failure counts only if a second check, CONFIRM_S
-  later, fails too.
-* One pass brings the service back. But if it has failed within CALM_S of its previous return, it is held down: it must
-  keep passing for HOLD_MIN_S, and for twice as long after each further such failure, up to HOLD_MAX_S.
+* A stopped unit counts immediately, and other failures after `fall` of them in a row. If `fall` is 0, a refused
+  connection counts immediately too, and any other failure if a second check, CONFIRM_S later, fails as well.
+* The service is held down until `rise` checks in a row have passed. If it has failed within CALM_S of its previous
+  return, it must also keep passing for HOLD_MIN_S, and twice as long after each further such failure, up to HOLD_MAX_S.
 * While the service stays down, the reason changes at most once in REASON_INTERVAL_S.
 
 A service that flaps therefore causes about six changes a minute at worst.
@@ -15,15 +15,13 @@ from __future__ import annotations
 
 from math import inf
 
-from gossipd.model.services.tags import FLAPPING, REFUSED, STARTING, STOPPED
+from gossipd.model.services.tags import FLAPPING, REFUSED, RISING, STARTING, STOPPED
 
 CONFIRM_S = 0.1
 CALM_S = 120.0
 HOLD_MIN_S = 2.0
 HOLD_MAX_S = 30.0
 REASON_INTERVAL_S = 10.0
-
-_CONCLUSIVE = (REFUSED, STOPPED)
 
 
 class ServiceHealth:
@@ -32,45 +30,55 @@ class ServiceHealth:
     def __init__(self, reason: str) -> None:
         self.reason = reason
         self.recheck_at = inf  # A check at this time could change the state, so it should not wait for its interval.
-        self._is_in_doubt = False  # The last check has failed, but the service is still up.
+        self.held_for = ""  # This is RISING or FLAPPING if the service is down although its last check has passed.
+        self.streak = 0  # This many results in a row have contradicted the state.
         self._changed_at = -inf
         self._passing_since = inf
         self._hold_s = 0.0
         self._has_failed_before = False
 
-    def record(self, reason: str, now: float) -> None:
+    def record(self, reason: str, now: float, *, fall: int = 0, rise: int = 1) -> None:
         """Take the result of a check into account."""
         self.recheck_at = inf
+        self.held_for = ""
+        self.streak = 0 if bool(reason) == bool(self.reason) else self.streak + 1
         if reason:
-            self._record_failure(reason, now)
+            self._record_failure(reason, now, fall)
         else:
-            self._record_pass(now)
+            self._record_pass(now, rise)
 
     def forget_failures(self) -> None:
         """End the hold-down, because the administrator has stopped the service on purpose."""
         self._hold_s = 0.0
         self._has_failed_before = False
 
-    def _record_pass(self, now: float) -> None:
-        self._is_in_doubt = False
+    def _record_pass(self, now: float, rise: int) -> None:
         self._passing_since = min(self._passing_since, now)
-        if not self.reason or now >= self._passing_since + self._hold_s:
-            self._change("", now)
-        else:
+        if self.reason and self.streak < rise:
+            self._hold(RISING, now)
+        elif self.reason and now < self._passing_since + self._hold_s:
             self.recheck_at = self._passing_since + self._hold_s
-            self._change_reason(FLAPPING, now)
+            self._hold(FLAPPING, now)
+        else:
+            self.streak = 0
+            self._change("", now)
 
-    def _record_failure(self, reason: str, now: float) -> None:
+    def _hold(self, reason: str, now: float) -> None:
+        self.held_for = reason
+        self._change_reason(reason, now)
+
+    def _record_failure(self, reason: str, now: float, fall: int) -> None:
+        failures_needed = fall or (1 if reason == REFUSED else 2)
         self._passing_since = inf
         if self.reason:
             self._change_reason(reason, now)
-        elif self._is_in_doubt or reason in _CONCLUSIVE:
+        elif reason == STOPPED or self.streak >= failures_needed:
+            self.streak = 0
             is_flapping = self._has_failed_before and now < self._changed_at + CALM_S
             self._hold_s = min(max(2 * self._hold_s, HOLD_MIN_S), HOLD_MAX_S) if is_flapping else 0.0
             self._has_failed_before = True
             self._change(reason, now)
-        else:
-            self._is_in_doubt = True
+        elif not fall:
             self.recheck_at = now + CONFIRM_S
 
     def _change_reason(self, reason: str, now: float) -> None:

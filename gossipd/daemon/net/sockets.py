@@ -303,6 +303,8 @@ async def connect_tcp(to: Address) -> trio.abc.Stream:
     sock = trio.socket.socket(family, socket.SOCK_STREAM)
     try:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES)
+        # This lets a server bind the source port, which the kernel may have chosen while that server was stopped.
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         await sock.connect(to)
     except BaseException:
         sock.close()

@@ -27,17 +27,17 @@ from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.net.interfaces import own_hosts
 from gossipd.daemon.net.sockets import Connect
 from gossipd.daemon.services import units
-from gossipd.daemon.services.checks import CannotCheck, CheckResult, check_command, check_port
+from gossipd.daemon.services.checks import CannotCheck, CheckResult, check_command, check_port, checked_address
 from gossipd.daemon.tasks import Tasks
 from gossipd.model.advice import Advice, advise, command
 from gossipd.model.services.tags import (
-    FLAPPING,
     NETWORK,
     REFUSED,
     SERVICE_PREFIX,
     STARTING,
     STOPPED,
     TIMEOUT,
+    TLS,
     ServiceState,
     announcements,
     describe_reason,
@@ -161,6 +161,7 @@ class Checker:
             was_possible = True
             starting_until = trio.current_time() + START_S
             while True:
+                began_at = trio.current_time()
                 next_at = self._next_multiple(service.interval_s)
                 with self._engine.guard:
                     try:
@@ -175,11 +176,14 @@ class Checker:
                         was_possible = True
                         self._engine.faults.clear((self, "check", service.name))
                         self._record(service, result)
+                        health = self._announcer.health(service.name)
                         if not result.reason:
                             starting_until = -inf
+                        if health.streak:  # The checks that count for `fall` and `rise` are a whole interval apart.
+                            next_at = began_at + service.interval_s
                         elif trio.current_time() < starting_until:
                             next_at = min(next_at, trio.current_time() + RETRY_S)
-                        next_at = min(next_at, self._announcer.health(service.name).recheck_at)
+                        next_at = min(next_at, health.recheck_at)
                 await trio.sleep_until(next_at)
 
     def _next_multiple(self, interval_s: float) -> float:
@@ -199,7 +203,8 @@ class Checker:
         health = self._announcer.health(service.name)
         previous_reason = health.reason
         self._results[service.name] = result
-        self._engine.run_in_core(lambda now, out: self._announcer.record(service.name, result.reason, now))
+        record = partial(self._announcer.record, service.name, result.reason, fall=service.fall, rise=service.rise)
+        self._engine.run_in_core(lambda now, out: record(now))
         if health.reason == previous_reason:
             return
         if health.reason:
@@ -241,7 +246,7 @@ class Checker:
         """Return the description of a service that is down although or because its last check had this result."""
         if not result.reason:
             advice = advise("wait until it has passed for a while; it returns by itself")
-            return Explanation(describe_reason(FLAPPING), advice)
+            return Explanation(describe_reason(self._announcer.health(service.name).held_for), advice)
         text = describe_reason(result.reason)
         if result.detail:
             text += f" ({result.detail})"
@@ -249,16 +254,22 @@ class Checker:
 
     def _advice(self, service: Service, reason: str) -> Advice:
         """Return what the administrator should do about a service that is down for this reason."""
-        host = self._engine.node.address[0]
+        host, port = checked_address(service, self._engine.node.address[0])
         if reason == STOPPED:
             show = command(f"systemctl status {quote(service.unit)}")
             return advise("run:", show, "if it is active, run:", command(units.enable_command(service.unit)))
         if reason in (REFUSED, TIMEOUT, NETWORK) and not service.run and _is_foreign(host):
             return advise(
-                f"behind NAT, this machine may not reach its own address {host}; if so, check the service with run"
+                f"behind NAT, this machine may not reach its own address {host}; "
+                "if so, check the service with run, or with a URL for localhost"
             )
         if reason == REFUSED:
-            return advise(f"start it, and make it listen on {host}; run:", command(f"ss -ltnp sport = {service.port}"))
+            return advise(f"start it, and make it listen on {host}; run:", command(f"ss -ltnp sport = {port}"))
+        if reason == TLS:
+            return advise(
+                f"port {port} must serve TLS, with a current certificate for the URL's host; "
+                "for a private authority, set tls_verify to its CA file"
+            )
         if service.unit:
             return advise("run:", command(f"journalctl -eu {quote(service.unit)}"))
         return advise(

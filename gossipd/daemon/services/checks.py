@@ -8,12 +8,17 @@ from __future__ import annotations
 import errno
 import os
 import re
+import socket
+import ssl
+import struct
 from contextlib import suppress
 from dataclasses import dataclass
+from ipaddress import ip_address
 from math import inf
 
 import trio
 
+from gossipd.config.check_url import CheckUrl
 from gossipd.config.services import Service
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.event_filters import CHECK
@@ -22,8 +27,10 @@ from gossipd.daemon.handlers.launch.process import SHELL_SIGNAL_BASE, ProcessRes
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.health.faults import shortage_fault
 from gossipd.daemon.net.sockets import Connect
-from gossipd.errors import GossipdError
-from gossipd.model.services.tags import NETWORK, NOT_HTTP, REFUSED, TIMEOUT
+from gossipd.daemon.services.tls import tls_context
+from gossipd.daemon.system.threads import in_thread
+from gossipd.errors import ConfigError, GossipdError
+from gossipd.model.services.tags import NETWORK, NOT_HTTP, REFUSED, TIMEOUT, TLS
 from gossipd.text import to_bytes
 
 RESPONSE_BYTES_MAX = 65536  # At most this much of an HTTP response is read.
@@ -35,6 +42,7 @@ _HTTP = b"HTTP/"
 _STATUS_LINE = re.compile(rb"HTTP/\d\.\d +([1-9]\d\d)[ \r\n]")
 _END_OF_HEADER = re.compile(rb"\r?\n\r?\n")
 _SWITCHING_PROTOCOLS = 101
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # a struct linger with a time of zero
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,27 +57,44 @@ class CannotCheck(GossipdError):
     """A check could not be performed, which says nothing about the service."""
 
 
+def checked_address(service: Service, host: str) -> Address:
+    """Return the address that a check connects to on a node that advertises `host`. It is always on this machine."""
+    url = service.url
+    if url is None:
+        return host, service.port
+    with suppress(ValueError):
+        if (address := ip_address("127.0.0.1" if url.host == "localhost" else url.host)).is_loopback:
+            return str(address), url.port
+    return host, url.port
+
+
 async def check_port(service: Service, host: str, connect: Connect) -> CheckResult:
-    """Connect to the service at `host`, and request its `http` path if it has one. Raises CannotCheck."""
-    address = (host, service.port)
+    """Connect to the service at `host`, and send its HTTP request if it has one. Raises CannotCheck."""
+    address = checked_address(service, host)
     where = format_address(address)
+    url = service.url or CheckUrl("http", where, *address, service.http)
+    request = f"GET {url}" if url.authority == where else f"GET {url} at {where}"
+    context = await _load_tls_context(service) if url.scheme == "https" else None
     with trio.move_on_after(service.timeout_s) as scope:
         try:
             async with await connect(address) as stream:
-                if _is_connected_to_itself(stream, address):
-                    raise ConnectionRefusedError
+                _protect_ports(stream, address, service.port)
                 if not service.http:
                     return CheckResult("")
-                reason, received = await _request(stream, address, service.http)
+                if context:
+                    stream = trio.SSLStream(stream, context, server_hostname=url.host, https_compatible=True)
+                    await stream.do_handshake()
+                reason, received = await _request(stream, url)
                 scope.deadline = inf
                 if reason != NOT_HTTP:
                     await _discard_rest(stream, received)
-                # The query is left out, because it may contain a token.
-                return CheckResult(reason, f"GET http://{where}{service.http.partition('?')[0]}")
+                return CheckResult(reason, request)
         except ConnectionRefusedError:
             return CheckResult(REFUSED, f"nothing listens at {where}")
         except (OSError, trio.BrokenResourceError) as error:
             cause = error.__cause__ or error
+            if isinstance(cause, ssl.SSLError):
+                return CheckResult(TLS, f"{request}: {_describe_tls_error(cause)}")
             number = cause.errno if isinstance(cause, OSError) else None
             text = os.strerror(number) if number else "the connection was closed"
             if shortage_fault(cause) or number == errno.ENOBUFS:
@@ -78,16 +103,42 @@ async def check_port(service: Service, host: str, connect: Connect) -> CheckResu
     return CheckResult(TIMEOUT, f"no response from {where} within {service.timeout_s:g} s")
 
 
-def _is_connected_to_itself(stream: trio.abc.Stream, address: Address) -> bool:
-    """Return True if the kernel has chosen the service's own port as the source, which it can if nothing listens."""
-    return isinstance(stream, trio.SocketStream) and stream.socket.getsockname()[:2] == address
+async def _load_tls_context(service: Service) -> ssl.SSLContext:
+    try:
+        return await in_thread(tls_context, service.tls_verify)
+    except (ConfigError, OSError) as error:
+        raise CannotCheck(str(error)) from None
 
 
-async def _request(stream: trio.abc.Stream, address: Address, path: str) -> tuple[str, int]:
+def _describe_tls_error(error: ssl.SSLError) -> str:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return error.verify_message.rstrip(".")
+    if error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):  # OpenSSL 3.2 introduced the second.
+        return "the response is not TLS"
+    return (error.reason or "the connection was closed").replace("_", " ").lower()
+
+
+def _protect_ports(stream: trio.abc.Stream, address: Address, service_port: int) -> None:
+    """Keep a connection from occupying the service's port. Raises ConnectionRefusedError if it leads to itself.
+
+    While nothing listens on a port in the ephemeral range, the kernel may choose it as the source. A normal close would
+    then block it for a minute in TIME_WAIT, which a reset skips. Binding a source port first is no alternative, because
+    that fails on a busy proxy, where all ports have connections.
+    """
+    if not isinstance(stream, trio.SocketStream):
+        return
+    source = stream.socket.getsockname()[:2]
+    if source[1] in (address[1], service_port):
+        stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+    if source == address:
+        raise ConnectionRefusedError
+
+
+async def _request(stream: trio.abc.Stream, url: CheckUrl) -> tuple[str, int]:
     """Send a GET request. Return the reason that its response gives, and the number of bytes that were read."""
-    header = f"Host: {format_address(address)}\r\nUser-Agent: gossipd\r\nAccept: */*\r\nConnection: close\r\n"
+    header = f"Host: {url.authority}\r\nUser-Agent: gossipd\r\nAccept: */*\r\nConnection: close\r\n"
     with suppress(trio.BrokenResourceError):  # The server may have responded without reading.
-        await stream.send_all(f"GET {path} HTTP/1.1\r\n{header}\r\n".encode())
+        await stream.send_all(f"GET {url.path} HTTP/1.1\r\n{header}\r\n".encode())
     parser = StatusParser()
     while (reason := parser.reason) is None:
         parser.feed(await stream.receive_some(RESPONSE_BYTES_MAX - parser.received))

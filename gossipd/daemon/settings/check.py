@@ -31,9 +31,10 @@ from gossipd.core.event_filters import KINDS, QUERY
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service.lookup import verify_owner
+from gossipd.daemon.services.tls import tls_context
 from gossipd.daemon.services.units import unit_warnings
 from gossipd.daemon.settings.validation import resolve_permissions, validate
-from gossipd.daemon.system.sandbox import sandbox_warnings
+from gossipd.daemon.system.sandbox import PRIVILEGED_PORTS, lowest_port, port_warnings, sandbox_warnings
 from gossipd.errors import ConfigError
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.shell import REDIRECTION_WARNING, is_command_misread, is_script_misread
@@ -118,6 +119,7 @@ def run_check(arguments: Arguments) -> None:
     warnings = [*config.notices, *templates.warnings, *signers.warnings]
     if is_service_user() and SERVICE_SETTINGS in paths and os.path.isdir(SYSTEMD_RUNTIME_DIRECTORY):
         warnings += sandbox_warnings(config, files)
+    warnings += port_warnings(config, lowest_port() if is_service_user() else PRIVILEGED_PORTS)
     for warning in warnings:
         print(f"gossipd: warning: {warning}", file=sys.stderr, flush=True)
     for text in (*templates.skipped, *signers.skipped):
@@ -194,9 +196,9 @@ def unsigned_warnings(handlers: Sequence[Handler]) -> Iterator[str]:
 
 
 def check_warnings(services: Iterable[Service]) -> Iterator[str]:
-    """Yield a warning for each check command whose user does not exist or whose program cannot be executed."""
+    """Yield a warning for each check whose user does not exist, or whose program or CA file cannot be used."""
     for service in services:
-        warnings = (_check_user(service.user), check_program(service.run, service.user))
+        warnings = (_check_user(service.user), check_program(service.run, service.user), _check_ca_file(service))
         yield from (f"service {service.name}: {warning}" for warning in warnings if warning)
 
 
@@ -212,6 +214,16 @@ def redirection_warnings(config: Config) -> Iterator[str]:
             with suppress(OSError), open(match[1], errors="replace") as file:
                 if is_script_misread(file.read(SCRIPT_CHARACTERS_MAX)):
                     yield f"{owner}: {match[1]} {REDIRECTION_WARNING}"
+
+
+def _check_ca_file(service: Service) -> str:
+    """Return why the service's CA file cannot be used, or "" if it can or there is none."""
+    try:
+        if service.ca_file:
+            tls_context(service.ca_file)
+    except ConfigError as error:
+        return str(error)
+    return ""
 
 
 def _check_user(user: str) -> str:

@@ -46,6 +46,8 @@ REFUSED = "refused"
 TIMEOUT = "timeout"
 NETWORK = "network"
 NOT_HTTP = "not-http"
+TLS = "tls"
+RISING = "rising"
 FLAPPING = "flapping"
 
 _DESCRIPTIONS = {
@@ -55,6 +57,8 @@ _DESCRIPTIONS = {
     TIMEOUT: "the check timed out",
     NETWORK: "the connection failed",
     NOT_HTTP: "the response is not HTTP",
+    TLS: "the TLS connection failed",
+    RISING: "its check passes, but has not passed often enough yet",
     FLAPPING: "its check passes, but has failed too often",
 }
 

@@ -120,7 +120,8 @@ def test_everything_wrong_is_reported_at_once_with_file_line_and_key(tmp_path):
 @pytest.mark.parametrize(
     ("values", "message"),
     [
-        ({"log": {"bind": "x"}}, "log.bind: unknown setting; did you mean network.bind or dns.bind?"),
+        ({"log": {"bind": "x"}}, "log.bind: unknown setting; valid names are level, format"),
+        ({"join": {"start_join": []}}, "join.start_join: unknown setting; did you mean seeds?"),
         ({"node": {"NAME": "x"}}, "node.NAME: unknown setting; did you mean name?"),
         ({"profile": "wan"}, "profile: unknown section; did you mean network.profile?"),
         ({"rpc_auth": "x"}, "rpc_auth: unknown section; did you mean rpc.auth_key?"),

@@ -33,7 +33,8 @@ SETTING_NAMES = """
     serf.query_timeout_mult serf.resolve_name_conflicts serf.coordinates serf.validate_node_names
     handler.on handler.run handler.user handler.signers handler.queue handler.timeout handler.interval handler.once
     handler.unsafe_names
-    service.name service.port service.http service.run service.user service.unit service.interval
+    service.name service.port service.http service.tls_verify service.run service.user service.unit
+    service.interval service.timeout service.fall service.rise
 """.split()
 
 

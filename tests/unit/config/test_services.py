@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from gossipd.config.check_url import HTTP_BYTES_MAX
 from gossipd.config.loader import handlers_in, load
-from gossipd.config.sections import HTTP_PATH_BYTES_MAX, UNIT_BYTES_MAX
+from gossipd.config.sections import CHECK_COUNT_MAX, UNIT_BYTES_MAX
 from gossipd.config.services import Service
 from gossipd.daemon.settings.validation import validate
 from gossipd.errors import ConfigError
@@ -64,12 +65,32 @@ def test_a_name_is_unique_across_files(read):
         (WEB.replace("web", "Web"), "lowercase letters"),
         (WEB.replace("web", "my_web"), "lowercase letters"),
         (WEB.replace("web", "w" * 33), "at most 32"),
-        (WEB.replace("80", '"80"'), "an integer from 1 to 65535"),
+        (WEB.replace("80", '"80"'), "an integer from 1 to 65535, not '80'; remove the quotes"),
         (WEB.replace("80", "65536"), "an integer from 1 to 65535"),
         (WEB + 'http = "health"', 'a path such as "/health"'),
-        (WEB + 'http = "http://localhost/health"', 'a path such as "/health"'),
+        (WEB + 'http = "shop.test/health"\ntls_verify = false', "must begin with /, http:// or https://$"),
+        (WEB + 'http = "https://ann:secret@shop.test/"', '/health"; a check cannot log in'),
+        (WEB + 'http = "https:///health"', "its host is not"),
+        (WEB + 'http = "https://a..b/"', "its host is not"),
+        (WEB + 'http = "https://[::1::]/"', "its host is not"),
+        (WEB + 'http = "https://a:65536/"', "its port must be"),
+        (WEB + 'http = "https://a:/"', "its port must be"),
+        (WEB + 'http = "https://a/b c"', "percent-encoded"),
+        (WEB + 'http = "/ "', "remove the whitespace around it"),
+        (WEB + 'http = "/"\ntls_verify = false', "tls_verify: is only for"),
+        (WEB + 'tls_verify = "ca.pem"', "absolute path of a CA file"),
+        (WEB + 'tls_verify = "false"', "remove the quotes"),
+        (WEB + 'timeout = "2"', "remove the quotes"),
+        (WEB + 'run = ["true"]', "remove the square brackets"),
+        (WEB + 'run = "x"\nuser = 33', "put quotes around it"),
+        (WEB + "rise = 2.0", "without a decimal point"),
+        (WEB + "rise = 0", "from 1 to"),
+        (WEB + f"fall = {CHECK_COUNT_MAX + 1}", "from 0 to 1000"),
+        (WEB + "tags = []", "service.tags: unknown setting; [^.]*$"),
+        ('[dns]\ndomain = ".internal"', "remove the leading dot"),
+        ('[join]\nseeds = "web1"', "put square brackets around it"),
         (WEB + 'http = "/a\\r\\nHost: x"', "percent-encoded"),
-        (WEB + f'http = "/{"a" * HTTP_PATH_BYTES_MAX}"', "a path"),
+        (WEB + f'http = "/{"a" * HTTP_BYTES_MAX}"', "it is longer than 1024 bytes"),
         (WEB + 'http = "/"\nrun = "true"', "run: cannot be combined with http"),
         (WEB + 'user = "nobody"', "user: is only for services with run"),
         (WEB + 'interval = "10ms"', "at least 100ms"),
@@ -96,3 +117,15 @@ def test_a_name_is_unique_across_files(read):
 def test_a_mistake_is_named(read, text, message):
     with pytest.raises(ConfigError, match=message):
         read(text)
+
+
+def test_the_keys_of_a_check_reach_the_service_and_the_timeout_reaches_its_command(read):
+    config = read(WEB + 'http = "https://a:443"\ntls_verify = "/ca"\nfall = 3\nrise = 2')
+    assert config.services == (Service("web", 80, http="https://a:443", tls_verify="/ca", fall=3, rise=2),)
+    assert read(WEB + 'run = "x"\ninterval = 10\ntimeout = "500ms"').services[0].script.timeout_s == 0.5
+
+
+def test_a_url_whose_implied_port_is_not_that_of_the_service_gets_a_warning(read):
+    [notice] = read(WEB + 'http = "https://shop.test/"').notices
+    assert "goes to port 443 and not to 80" in notice
+    assert read(WEB + 'http = "https://shop.test:443/"').notices == read(WEB + 'http = "http://a/"').notices == ()

@@ -157,3 +157,29 @@ def test_the_first_failure_after_the_start_is_not_flapping_and_an_adopted_reason
     assert health.reason == "timeout"
     health.record("", 1.0)
     assert fail_and_recover(health, 2.0) == 0
+
+
+@pytest.mark.parametrize(
+    ("fall", "rise", "results", "states"),
+    [
+        (3, 1, "rr.trt.", ".....t."),
+        (1, 1, "t.", "t."),
+        (3, 1, "s", "s"),
+        (2, 3, "tt..t...t.", ".tttttt..."),
+    ],
+)
+def test_fall_and_rise_count_the_results_in_a_row(fall, rise, results, states):
+    reasons = {".": "", "r": "refused", "t": "timeout", "s": "stopped"}
+    health = ServiceHealth("")
+    for now, (result, state) in enumerate(zip(results, states, strict=True)):
+        health.record(reasons[result], now, fall=fall, rise=rise)
+        assert (health.reason, health.recheck_at) == (reasons[state], inf)
+
+
+def test_the_passes_for_rise_count_towards_the_hold_down():
+    health = ServiceHealth("")
+    fail_and_recover(health, 0.0)
+    health.record("refused", 10.0)
+    for now, held_for in ((11.0, "rising"), (12.0, "flapping"), (13.0, "")):
+        health.record("", now, rise=2)
+        assert (health.held_for, bool(health.reason)) == (held_for, bool(held_for))

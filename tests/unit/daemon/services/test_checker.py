@@ -456,3 +456,24 @@ async def test_each_service_has_faults_of_its_own(markers):
             machine.checker.replace(kept)
             affected = [trouble.services for trouble in machine.engine.faults.troubles()]
             assert sorted(affected) == sorted((service.name,) for service in kept)
+
+
+@in_virtual_time
+async def test_a_short_timeout_takes_a_hung_server_out_soon_after_its_next_check():
+    async with a_machine(Service("web", 80, http="/", interval_s=10.0, explicit_timeout_s=1.0)) as machine:
+        machine.status = None
+        assert await machine.tag_after(12.0) == "80"
+        assert await machine.tag_after(0.2) == "80:down:timeout"
+
+
+@in_virtual_time
+async def test_the_checks_for_rise_and_fall_are_a_whole_interval_apart():
+    async with a_machine(Service("web", 80, http="/", interval_s=10.0, fall=3, rise=2), status=503) as machine:
+        await trio.sleep(8.5)
+        machine.status = 200
+        assert await machine.tag_after(10.0) != "80"
+        assert "not passed often enough" in machine.troubles()[0].reason
+        assert await machine.tag_after(1.0) == "80"
+        machine.error = errno.ECONNREFUSED
+        assert await machine.tag_after(20.0) == "80"
+        assert await machine.tag_after(1.0) == "80:down:refused"

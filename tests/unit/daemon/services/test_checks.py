@@ -12,6 +12,7 @@ import trio
 from gossipd.config.services import Service
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.process import ProcessResult
+from gossipd.daemon.net.sockets import connect_tcp
 from gossipd.daemon.services.checks import (
     DETAIL_LENGTH_MAX,
     RESPONSE_BYTES_MAX,
@@ -38,6 +39,7 @@ class Server(trio.abc.Stream):
         self.is_closed = False
 
     async def connect(self, to):
+        self.address = to
         return self
 
     async def send_all(self, data):
@@ -146,7 +148,7 @@ async def test_a_shortage_of_this_daemon_is_not_blamed_on_the_service():
 
 
 @in_real_time
-async def test_a_socket_that_has_connected_to_itself_is_no_service():
+async def test_a_socket_that_has_connected_to_itself_is_no_service_and_leaves_the_port_free():
     with trio.socket.socket(socket.AF_INET, socket.SOCK_STREAM) as sock:
         await sock.bind(("127.0.0.1", 0))
 
@@ -154,7 +156,10 @@ async def test_a_socket_that_has_connected_to_itself_is_no_service():
             await sock.connect(to)
             return trio.SocketStream(sock)
 
-        assert (await check_port(Service("db", sock.getsockname()[1]), "127.0.0.1", connect)).reason == "refused"
+        address = sock.getsockname()
+        assert (await check_port(Service("db", address[1]), address[0], connect)).reason == "refused"
+    with socket.socket() as server:
+        server.bind(address)
 
 
 class Finished:
@@ -181,10 +186,6 @@ async def test_a_timeout_is_described_by_the_last_line_or_else_by_the_limit(outp
     )
 
 
-class Impatient(Service):
-    timeout_s = 0.05
-
-
 @pytest.mark.parametrize(
     ("command", "expected"),
     [
@@ -206,7 +207,8 @@ async def test_a_command_gives_its_status_and_a_short_printable_last_line(comman
 @pytest.mark.parametrize("command", ["exec sleep 600", "exec yes"])
 @in_real_time
 async def test_a_command_that_never_ends_times_out(command):
-    assert (await check_command(Impatient("db", 1, run=command), "10.0.0.2", "me", LocalLauncher())).reason == "timeout"
+    service = Service("db", 1, run=command, explicit_timeout_s=0.05)
+    assert (await check_command(service, "10.0.0.2", "me", LocalLauncher())).reason == "timeout"
 
 
 @in_virtual_time
@@ -230,3 +232,29 @@ async def test_a_server_may_respond_and_close_without_reading_the_request():
             raise trio.BrokenResourceError
 
     assert (await check_port(WEB, "10.0.0.2", Hasty(b"HTTP/1.1 503 Busy\r\n").connect)).reason == "http-503"
+
+
+@pytest.mark.parametrize(
+    ("url", "address", "path", "host"),
+    [
+        ("http://shop.test", ("10.0.0.2", 80), "/", "shop.test"),
+        ("HTTP://Shop.test.:81?a=@b#c", ("10.0.0.2", 81), "/?a=@b", "Shop.test.:81"),
+        ("http://192.0.2.1:81//x", ("10.0.0.2", 81), "//x", "192.0.2.1:81"),
+        ("http://127.shop.test/", ("10.0.0.2", 80), "/", "127.shop.test"),
+        ("http://localhost:81/x", ("127.0.0.1", 81), "/x", "localhost:81"),
+        ("http://[0::1]/x", ("::1", 80), "/x", "[0::1]"),
+    ],
+)
+@in_virtual_time
+async def test_a_url_gives_the_port_and_the_host_header_but_never_leads_to_another_machine(url, address, path, host):
+    server = Server(OK)
+    await check_port(Service("web", 8080, http=url), "10.0.0.2", server.connect)
+    assert server.address == address
+    assert server.request.decode().startswith(f"GET {path} HTTP/1.1\r\nHost: {host}\r\n")
+
+
+@in_real_time
+async def test_a_server_can_bind_the_source_port_of_an_open_connection():
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        async with await connect_tcp(other.getsockname()) as stream:
+            assert stream.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR)

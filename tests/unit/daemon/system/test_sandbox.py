@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
+from gossipd.config.loader import merge
 from gossipd.config.schema import Config, EncryptionSection, JoinSection, NodeSection, RpcSection, SnapshotSection
+from gossipd.config.source import ConfigSource
 from gossipd.daemon.system import sandbox
-from gossipd.daemon.system.sandbox import HIDDEN, NOT_EXECUTABLE, sandbox_warnings
+from gossipd.daemon.system.sandbox import HIDDEN, NOT_EXECUTABLE, PRIVILEGED_PORTS, port_warnings, sandbox_warnings
 from tests.support.require import ROOT
 
 UNIT = dict(line.partition("=")[::2] for line in (ROOT / "systemd/gossipd.service").read_text().splitlines())
@@ -19,7 +23,10 @@ def test_the_daemon_needs_only_its_own_directory_in_proc():
         for path in re.findall(r'"(/proc/[^"]*)"', file.read_text())
     }
     assert UNIT["ProcSubset"] == "pid"
-    assert {path for path in named if not path.startswith("/proc/self/")} == {"/proc/locks"}  # adds a pid to an error
+    assert {path for path in named if not path.startswith("/proc/self/")} == {
+        "/proc/locks",  # adds a pid to an error
+        "/proc/sys/net/ipv4/ip_unprivileged_port_start",  # only for --check
+    }
 
 
 def test_the_tables_of_hidden_paths_are_those_of_the_unit():
@@ -65,3 +72,13 @@ def test_every_setting_with_a_path_is_examined_and_names_the_option_that_hides_i
         ("/run/gossipd/find", "NoExecPaths="),
         ("/dev/shm/find", "InaccessiblePaths="),
     ]
+
+
+@pytest.mark.parametrize(("section", "key"), [("dns", "bind"), ("network", "bind"), ("rpc", "tcp")])
+def test_a_privileged_port_gets_a_warning(section, key):
+    def warnings(port):
+        return list(port_warnings(merge([ConfigSource({section: {key: f"[::1]:{port}"}})]), PRIVILEGED_PORTS))
+
+    [warning] = warnings(1023)
+    assert warning.startswith(f"{section}.{key}: the packaged gossipd.service cannot bind port 1023")
+    assert warnings(1024) == warnings(0) == []
