@@ -43,6 +43,7 @@ class DaemonState:
             files are updated again, as text for people.
         is_adding_members: True while another member's list is only partly merged.
         keeps_tags: True if changes of the tags survive a restart.
+        tags_unsaved: Why the tags that are in effect could not be saved, as text for people.
         query_timeout_s: The default timeout of a query, or None if it is not reported.
         seeds: The state of each seed, as text for people.
         pending_seeds: The seeds that remain to be joined. Earlier versions of gossipd report none.
@@ -81,6 +82,7 @@ class DaemonState:
         self.files_wait_until = own.get("files_wait_until", "")
         self.is_adding_members = "adding_members" in own
         self.keeps_tags = "keeps_tags" in own
+        self.tags_unsaved = own.get("tags_unsaved", "")
         self.query_timeout_s = float(own["query_timeout_s"]) if "query_timeout_s" in own else None
         self.seeds = section("seeds")
         self.pending_seeds = set(section("pending_seeds"))

@@ -53,7 +53,8 @@ sleep 900 & wait
 """
 
 # A stand-in for systemctl that logs each call. A reload only sends a signal, as in nginx.org's unit.
-SYSTEMCTL = """echo "$*" >>/run/systemctl.log
+SYSTEMCTL = """test "$1" != list-jobs || exit 0
+echo "$*" >>/run/systemctl.log
 test ! -e /run/systemctl.fails || exit 1
 pid=$(cat "/run/$2.pid" 2>/dev/null)
 case "$1 $2" in

@@ -13,6 +13,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from gossipd.client.blocking import ClientError
+from tests.support.disks import small_disk
 from tests.support.processes import GOSSIPCTL, wait_until
 
 PORT = 8080
@@ -214,3 +215,27 @@ def test_status_mentions_a_member_that_a_file_lacks_and_still_succeeds(lab):
     assert troubles(web) == (0, [])
     web.set_tags({"port": "2"})
     wait_until(lambda: troubles(lb) == (0, []), "web is in the file")
+
+
+@pytest.mark.slow
+def test_a_drain_works_on_a_full_disk_and_is_saved_later(lab, tmp_path):
+    web1 = lab.gossipd("web1")
+    with small_disk(tmp_path / "disk") as disk, web_server(web1.host):
+        file = disk.path / "tags"
+        web1.config.write_text(f'[node]\ntags_file = "{file}"\n{WEB}')
+        web1.start()
+        disk.fill()
+        for verb in ("drain", "drain", "undrain", "drain"):
+            code, _, err = web1.ctl(verb, "web", "--wait", "0" if verb == "drain" else "30")
+            assert code == 0 and "survive a restart" in err and "No space left" in err
+        with pytest.raises(ClientError, match="no space left"):
+            web1.set_tags({"drain": "yes", "role": "web"})
+        assert web1.ctl("reload")[0] == 0
+        assert web1.members()["web1"].tags == {"drain:web": "yes", "service:web": f"{PORT}:drained"}
+
+        disk.free()
+        web1.wait_for_log("can be written again")
+        assert json.loads(file.read_text()) == {"drain:web": "yes"}
+        disk.fill()
+        code, _, err = web1.ctl("drain", "web", "--wait", "0")
+        assert code == 0 and "restart" not in err

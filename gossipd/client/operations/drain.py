@@ -89,6 +89,7 @@ class DrainResult:
     is_alone: bool  # there are no other members, except those that have left
     obsolete: list[str]  # the names that are no services of the node, and whose drains were removed
     not_up: list[str] = field(default_factory=list)  # the services for which `undrain` has waited in vain
+    unsaved: str = ""  # why the daemon has not been able to save the change
 
 
 class TagsFull(GossipdError):
@@ -208,6 +209,7 @@ def _read_result(
         doubt=_doubt_about_delivery(client, daemon, others, is_sent),
         is_alone=not others,
         obsolete=obsolete,
+        unsaved=daemon.tags_unsaved,
     )
 
 

@@ -160,8 +160,7 @@ TEXTS = {
             ("gossipctl render peers.j2 /etc/shop/peers", "update the file if necessary"),
             ("gossipctl render --block hosts.j2 /etc/hosts", "keep your own lines in the file"),
             (
-                "gossipctl render --service web --reload 'systemctl reload nginx' \\\n"
-                "    web.j2 /etc/nginx/conf.d/web.conf",
+                "gossipctl render --service web --reload 'nginx -s reload' \\\n    web.j2 /etc/nginx/conf.d/web.conf",
                 "keep the working instances of a service in a load balancer",
             ),
             (

@@ -181,12 +181,14 @@ def _advise_on(error: UnknownServices, arguments: Arguments) -> str:
 
 
 def _show(result: DrainResult, lines: list[str], arguments: Arguments) -> None:
-    """Write `lines`, or the DRAIN object of docs/json.md."""
+    """Write `lines`, or the DRAIN object of docs/json.md, and warn if the change is not on the disk."""
     record = {
         "services": [instance_json(instance) for instance in result.instances],
         "doubt": _describe_doubt(result.doubt) if result.doubt else None,
     }
     show_message(arguments, record, "".join(f"{printable(line)}\n" for line in lines))
+    if result.unsaved:
+        warn(f"warning: the {arguments.name} will not survive a restart until gossipd can save it: {result.unsaved}")
 
 
 def _describe_doubt(doubt: Doubt) -> str:

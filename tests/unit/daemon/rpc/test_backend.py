@@ -33,6 +33,7 @@ def a_quiet_backend() -> Backend:
         "health": Fake(status_line=lambda: "3 members"),
         "seeds": Fake(report=dict, pending=dict),
         "handler_failures": dict,
+        "unsaved_tags_reason": str,
         "address": Fake(waiting_for="", origin="set by network.bind"),
         "readiness": Fake(not_ready_reason=str),
     }
