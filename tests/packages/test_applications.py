@@ -96,7 +96,7 @@ def test_a_stopped_unit_stays_stopped_until_its_socket_is_started_again(machine)
 
 def test_a_unit_that_is_stopped_while_it_waits_for_its_restart_stays_stopped(machine):
     wait_for_state(machine, "app", "up")
-    machine.write("/run/systemd/system/app.service.d/restart.conf", "[Service]\nRestart=always\nRestartSec=1h\n")
+    machine.write("/etc/systemd/system/app.service.d/restart.conf", "[Service]\nRestart=always\nRestartSec=1h\n")
     machine.run("systemctl daemon-reload; gossipctl drain app --wait 0; systemctl kill app")
     machine.wait("test $(systemctl show -P SubState app) = auto-restart", WITHIN_S)
     machine.run("systemctl stop app")
