@@ -181,6 +181,13 @@ class DnsSection:
         "internal",
         'The names end in .service.DOMAIN and .node.DOMAIN. With "consul", the basic names of Consul keep working.',
     )
+    addresses_max: int = _setting(
+        Integer(0, COUNT_MAX, "addresses"),
+        0,
+        "Answer an A or AAAA query with at most this many addresses, chosen at random. Use 1 for ordinary programs, "
+        "because glibc sorts the addresses, and may then always pick the same instance. SRV answers stay complete. "
+        "With 0, there is no limit.",
+    )
 
 
 _USERS_AND_GROUPS = ListOf(Text(), 'a list of users and @groups such as ["ann", "@staff"]')

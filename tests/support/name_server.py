@@ -34,9 +34,25 @@ def providers(count: int) -> list[Member]:
     return [provider(f"web{number}", f"10.0.{number // 250}.{number % 250 + 1}") for number in range(count)]
 
 
-def zones_of(*members: Member, domain: str = "internal", uncertain: bool = False, awaited: Iterable[str] = ()) -> Zones:
+def zones_of(
+    *members: Member,
+    domain: str = "internal",
+    uncertain: bool = False,
+    awaited: Iterable[str] = (),
+    own_name: str = "me",
+    addresses_max: int = 0,
+) -> Zones:
     catalog = Catalog(members, services_of)
-    return Zones(domain, members, catalog, is_uncertain=uncertain, awaited_services=awaited, indexing=nullcontext)
+    return Zones(
+        domain,
+        members,
+        catalog,
+        own_name=own_name,
+        addresses_max=addresses_max,
+        is_uncertain=uncertain,
+        awaited_services=awaited,
+        indexing=nullcontext,
+    )
 
 
 def query(name: str = WEB, kind: str = "A", **options: Any) -> bytes:

@@ -178,6 +178,11 @@ class Writer:
         self._counts = [0, 0, 0, 0]
         self._pointers: dict[Name, bytes] = {}  # for each suffix of the names in the message
 
+    @property
+    def room(self) -> int:
+        """The number of bytes that may still be added."""
+        return self.bytes_max - len(self._data)
+
     def add_question(self, question: Question) -> None:
         """Append a question, regardless of the size limit."""
         self._write_name(question.name)

@@ -6,10 +6,11 @@ Negative answers follow RFC 2308, and EDNS follows RFC 6891. EDNS options are ig
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from random import Random
 
 from gossipd.core.dns.messages import (
+    AAAA,
     ADDITIONAL,
     ANSWERS,
     ANY,
@@ -27,6 +28,7 @@ from gossipd.core.dns.messages import (
     RECURSION_DESIRED,
     RESPONSE,
     TRUNCATED,
+    A,
     Question,
     Reader,
     RecordBody,
@@ -48,7 +50,7 @@ LOOPBACK_BYTES_MAX = 65507
 """The size limit of a UDP response on a loopback address, which is the largest payload of an IPv4 datagram."""
 
 _ECHOED_FLAGS = OPCODE | RECURSION_DESIRED | CHECKING_DISABLED
-_RECORD_BYTES_MIN = 16  # an A record whose name is a pointer
+_RECORD_HEAD_BYTES = 12  # a record without data, whose name is a pointer
 _OPT_BYTES = 11  # an OPT record without options
 _OPTION = struct.Struct(">2H")  # the code and length of an EDNS option
 
@@ -85,10 +87,11 @@ def respond(query: bytes, zones: Zones, rng: Random, udp_bytes_max: int | None) 
         code = entry.code
         if entry.soa:
             flags |= AUTHORITATIVE
-            answers = _choose_answers(entry, question.type, writer.bytes_max, rng)
-            if not answers:
-                writer.add_record(AUTHORITIES, question.name[-zones.depth :], entry.soa)
-            elif not _write_answers(writer, question, answers, entry) and udp_bytes_max:
+            answers, is_complete = _choose_answers(entry, question.type, zones.addresses_max, writer.room, rng)
+            _write_answers(writer, question, answers, entry)
+            if is_complete and not answers:
+                writer.add_record(AUTHORITIES, zones.zone_of(question.name), entry.soa)
+            elif not is_complete and udp_bytes_max:
                 flags |= TRUNCATED  # A TCP client has no larger transport to try, and can use the records that fit.
     if opt:
         writer.bytes_max += _OPT_BYTES
@@ -143,24 +146,40 @@ def _look_up(question: Question, opt: RecordBody | None, zones: Zones) -> Entry:
     return zones.find(lowercase(question.name))
 
 
-def _choose_answers(entry: Entry, kind: int, bytes_max: int, rng: Random) -> list[RecordBody]:
-    """Return the records of a type in random order.
+def _choose_answers(
+    entry: Entry, kind: int, addresses_max: int, room: int, rng: Random
+) -> tuple[list[RecordBody], bool]:
+    """Return the records of a type that fit into `room` bytes, in random order, and whether none had to be cut off.
 
-    Of a large set, only a sample that is just too large for `bytes_max` is drawn, so a small response is always cheap.
+    The same records are cut off each time, because HAProxy drops every server that a truncated answer lacks.
     """
-    answers = []
-    for records in entry.records.values() if kind == ANY else [entry.records.get(kind, ())]:
-        answers += rng.sample(records, min(len(records), bytes_max // _RECORD_BYTES_MIN + 1))
-    return answers
+    answers: list[RecordBody] = []
+    for record in _candidates(entry, kind, addresses_max, room, rng):
+        room -= _RECORD_HEAD_BYTES + len(record.data)
+        if record.target:
+            room -= sum(map(len, record.target)) + len(record.target) + 1
+        if room < 0:
+            break
+        answers.append(record)
+    rng.shuffle(answers)
+    return answers, room >= 0
 
 
-def _write_answers(writer: Writer, question: Question, answers: Sequence[RecordBody], entry: Entry) -> bool:
-    """Write the answers and then the addresses of SRV targets, as far as they fit. Return True if all answers did."""
+def _candidates(entry: Entry, kind: int, addresses_max: int, room: int, rng: Random) -> Iterator[RecordBody]:
+    """Yield the records of a type, or a random sample of the addresses if there are more than `addresses_max`."""
+    for record_type in entry.records if kind == ANY else [kind]:
+        records = entry.records.get(record_type, ())
+        if record_type in (A, AAAA) and 0 < addresses_max < len(records):
+            yield from rng.sample(records, min(addresses_max, room // _RECORD_HEAD_BYTES + 1))
+        else:
+            yield from records
+
+
+def _write_answers(writer: Writer, question: Question, answers: Sequence[RecordBody], entry: Entry) -> None:
+    """Write the answers, and then as many addresses of SRV targets as fit."""
     for answer in answers:
-        if not writer.add_record(ANSWERS, question.name, answer):
-            return False
+        writer.add_record(ANSWERS, question.name, answer)
     for target in dict.fromkeys(answer.target for answer in answers if answer.target):
         for address in entry.target_addresses[target]:
             if not writer.add_record(ADDITIONAL, target, address):
-                return True
-    return True
+                return

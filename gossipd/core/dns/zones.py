@@ -2,6 +2,10 @@
 
     web.service.DOMAIN, _web._tcp.service.DOMAIN, _web._udp.service.DOMAIN    A, AAAA and SRV of the used instances
     web1.node.DOMAIN                                                          A or AAAA of a member that has not left
+    0a000001.addr.node.DOMAIN                                                 the same, if it has no name of its own
+
+Other names are refused, because the domain may be shared with other servers, as `internal` is. The exception is
+Consul's domain, which resolvers forward as a whole.
 
 A client that gets SERVFAIL keeps what it knew or asks another server, but it believes any other answer. While the
 member list is uncertain, a name therefore gets SERVFAIL in these cases:
@@ -21,18 +25,34 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from enum import IntEnum
+from hashlib import blake2b
 
 from gossipd.core.addresses import plain_ip
-from gossipd.core.dns.messages import AAAA, SOA, SRV, SRV_FIELDS, A, Name, RecordBody, encode_name, is_too_long
+from gossipd.core.dns.messages import (
+    AAAA,
+    SOA,
+    SRV,
+    SRV_FIELDS,
+    A,
+    Name,
+    RecordBody,
+    encode_name,
+    is_too_long,
+    lowercase,
+)
 from gossipd.core.swim.table import Member, Status
 from gossipd.model.panic_threshold import without_left_or_displaced
 from gossipd.model.services.catalog import Catalog, Instance
 from gossipd.model.services.tags import ServiceState
+from gossipd.text import to_bytes
 
 _SERVICE = b"service"
 _NODE = b"node"
+_ADDRESS = b"addr"
+_CONSUL = b"consul"
 _PROTOCOLS = (b"_tcp", b"_udp")
 _HOST_NAME = re.compile(r"[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII)
+_ADDRESS_NAME = re.compile(r"([0-9a-f]{8}|[0-9a-f]{32})\.addr", re.IGNORECASE)
 
 # All instances are equal.
 _PRIORITY = 1
@@ -59,7 +79,7 @@ class Entry:
 
     code: Code
     soa: RecordBody | None = None  # The SOA record of the name's zone, or None if there is no authoritative answer.
-    records: Mapping[int, Sequence[RecordBody]] = field(default_factory=dict)  # By type.
+    records: Mapping[int, Sequence[RecordBody]] = field(default_factory=dict)  # By type, in a stable order.
     target_addresses: Mapping[Name, Sequence[RecordBody]] = field(default_factory=dict)  # For the SRV records.
 
 
@@ -76,6 +96,8 @@ class Zones:
         members: Sequence[Member],
         catalog: Catalog[Member],
         *,
+        own_name: str,
+        addresses_max: int,
         is_uncertain: bool,
         awaited_services: Iterable[str],
         indexing: Callable[[], AbstractContextManager[None]],
@@ -86,24 +108,34 @@ class Zones:
         """
         self.is_uncertain = is_uncertain
         self._domain = _labels(domain.removesuffix("."))
-        self.depth = len(self._domain) + 1  # The number of labels in the name of a zone.
+        self.addresses_max = addresses_max  # The limit on the addresses of one family in an answer, or 0 for none.
+        self._own_name = own_name
         self._members = members
         self._catalog = catalog
         self._awaited = Counter(awaited_services)
         self._indexing = indexing
         self._soas = {(label, *self._domain): _soa((label, *self._domain)) for label in (_SERVICE, _NODE)}
+        if self._domain[-1] == _CONSUL:
+            self._soas[self._domain] = _soa(self._domain)
         self._hosts: dict[Name, list[Member]] | None = None
         self._services: dict[str, Entry | None] = {}  # Only announced services, so that clients cannot fill it.
 
+    def zone_of(self, name: Name) -> Name:
+        """Return the suffix of `name` that is its zone, if it is in one."""
+        suffix = name[-len(self._domain) - 1 :]
+        return suffix if lowercase(suffix) in self._soas else name[-len(self._domain) :]
+
     def find(self, name: Name) -> Entry:
         """Return the entry for a name in lower case."""
-        zone = name[-self.depth :]
-        labels = name[: -self.depth]
+        zone = self.zone_of(name)
+        labels = name[: -len(zone)]
         soa = self._soas.get(zone)
         if soa is None:
             return _REFUSED
         if not labels:
             return Entry(Code.NOERROR, soa, {SOA: [soa]})
+        if zone == self._domain:
+            return Entry(Code.NXDOMAIN, soa)
         entry = self._find_node(labels, soa) if zone[0] == _NODE else self._find_service(labels, soa)
         if entry is None:
             return _UNCERTAIN if self.is_uncertain else Entry(Code.NXDOMAIN, soa)
@@ -122,26 +154,35 @@ class Zones:
     def _host_index(self) -> dict[Name, list[Member]]:
         """Return the members under each host name. A name without members is a suffix of a name with dots.
 
-        Names that differ only in case are one name in DNS. Failed members have it only if no other member does.
+        Names that differ only in case or in a trailing dot are one name in DNS. Failed members have it only if no other
+        member does. A member that shares its name or has none also gets a name that is made from its address.
         """
         if self._hosts is None:
             hosts: dict[Name, list[Member]] = {}
+            unnamed = []
             for member in without_left_or_displaced(self._members, self._members):
                 if labels := self._host_labels(member):
                     hosts.setdefault(labels, []).append(member)
                     for first in range(1, len(labels)):
                         hosts.setdefault(labels[first:], [])
+                else:
+                    unnamed.append(member)
             for members in hosts.values():
                 if len(members) > 1:
+                    unnamed += members
                     members[:] = [member for member in members if member.status is not Status.FAILED] or members
+            for member in unnamed:
+                hosts[_address_labels(member)] = [member]
+                hosts.setdefault((_ADDRESS,), [])
             self._hosts = hosts
         return self._hosts
 
     def _host_labels(self, member: Member) -> Name:
         """Return the labels that precede node.DOMAIN for a member, or () if its name cannot be a host name there."""
-        if not _HOST_NAME.fullmatch(member.name):
+        name = member.name.removesuffix(".")
+        if not _HOST_NAME.fullmatch(name) or _ADDRESS_NAME.fullmatch(name):
             return ()
-        labels = _labels(member.name)
+        labels = _labels(name)
         return () if is_too_long((*labels, _NODE, *self._domain)) else labels
 
     # Services
@@ -166,7 +207,7 @@ class Zones:
 
     def _service_entry(self, instances: Sequence[Instance[Member]], soa: RecordBody) -> Entry:
         """Build the entry for a service from all its instances."""
-        used = [instance for instance in instances if instance.used]
+        used = sorted((instance for instance in instances if instance.used), key=self._rank)
         not_down = sum(instance.state is not ServiceState.DOWN for instance in used)
         if self.is_uncertain and not_down < max(1, self._awaited[instances[0].service]):
             return _UNCERTAIN
@@ -177,13 +218,23 @@ class Zones:
             labels = self._host_labels(instance.member)
             addresses = _address_records(self._host_index().get(labels, ()))
             # If several members share the name, clients may connect to any of them.
-            if addresses and all((address.data, instance.port) in endpoints for address in addresses):
-                target = (*labels, _NODE, *self._domain)
-                fields = SRV_FIELDS.pack(_PRIORITY, _WEIGHT, instance.port)
-                locations[target, instance.port] = RecordBody(SRV, fields, target)
-                target_addresses[target] = addresses
+            if not addresses or any((address.data, instance.port) not in endpoints for address in addresses):
+                labels = _address_labels(instance.member)
+                addresses = _address_records([instance.member])
+            target = (*labels, _NODE, *self._domain)
+            fields = SRV_FIELDS.pack(_PRIORITY, _WEIGHT, instance.port)
+            locations[target, instance.port] = RecordBody(SRV, fields, target)
+            target_addresses[target] = addresses
         records = _by_type([*_address_records(instance.member for instance in used), *locations.values()])
         return Entry(Code.NOERROR, soa, records, target_addresses)
+
+    def _rank(self, instance: Instance[Member]) -> bytes:
+        """Return a sort key that survives changes and restarts, but differs between nodes (rendezvous hashing)."""
+        return blake2b(to_bytes(f"{self._own_name} {instance.member.name}"), digest_size=8).digest()
+
+
+def _address_labels(member: Member) -> Name:
+    return plain_ip(member.addr).hex().encode(), _ADDRESS
 
 
 def _labels(host_name: str) -> Name:

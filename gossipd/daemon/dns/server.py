@@ -14,6 +14,7 @@ from random import Random
 
 import trio
 
+from gossipd.config.sections import DnsSection
 from gossipd.core.addresses import Address, format_address, is_loopback
 from gossipd.core.dns.responder import LOOPBACK_BYTES_MAX, NETWORK_BYTES_MAX, QUERY_BYTES_MAX, respond
 from gossipd.daemon.dns.view import CurrentZones
@@ -180,14 +181,14 @@ async def run_dns(
     engine: Engine,
     catalog: CurrentCatalog,
     readiness: ViewReadiness,
-    domain: str,
+    settings: DnsSection,
     udp: UdpPort,
     tcp: TcpListener,
     *,
     task_status: trio.TaskStatus[NameServer] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run the name server until it is closed or cancelled. `nursery.start` returns the server."""
-    zones = CurrentZones(engine, catalog, readiness, domain)
+    zones = CurrentZones(engine, catalog, readiness, settings)
     async with open_tasks(engine.guard) as connections, open_tasks(engine.guard) as listeners:
         server = NameServer(engine, zones, udp, tcp, connections, listeners.cancel_scope)
         engine.faults.add_poll(server.poll_faults)

@@ -9,6 +9,7 @@ from time import thread_time
 
 import trio
 
+from gossipd.config.sections import DnsSection
 from gossipd.core.dns.zones import Zones
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
@@ -23,11 +24,11 @@ HOLD_POLL_S = 0.01
 class CurrentZones:
     """Rebuilds the zones when they are read after a change of the member list. It has no task and no timer."""
 
-    def __init__(self, engine: Engine, catalog: CurrentCatalog, readiness: ViewReadiness, domain: str) -> None:
+    def __init__(self, engine: Engine, catalog: CurrentCatalog, readiness: ViewReadiness, settings: DnsSection) -> None:
         self._engine = engine
         self._catalog = catalog
         self._readiness = readiness
-        self._domain = domain
+        self._settings = settings
         self._rejoin_deadline = engine.clock() + HOLD_S
         self._merge_deadline = inf
         self._rebuild_not_before = -inf
@@ -74,9 +75,11 @@ class CurrentZones:
         has_stale_doubt = was_uncertain and self._catalog.version != node.members_version
         self._version = self._catalog.version
         return Zones(
-            self._domain,
+            self._settings.domain,
             node.members() if has_address else [],
             catalog,
+            own_name=node.name,
+            addresses_max=self._settings.addresses_max,
             is_uncertain=not has_address or bool(awaited) or has_stale_doubt or self._is_list_incomplete(),
             awaited_services=(announcement.service for member in awaited for announcement in services_of(member)),
             indexing=self._indexing,

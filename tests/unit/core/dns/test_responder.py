@@ -18,7 +18,7 @@ from gossipd.core.dns.responder import (
     PLAIN_BYTES_MAX,
     respond,
 )
-from tests.support.name_server import WEB, look_up, parse, providers, query, summary, zones_of
+from tests.support.name_server import WEB, look_up, parse, provider, providers, query, summary, zones_of
 
 THREE = zones_of(*providers(3))
 MANY = zones_of(*providers(5000))
@@ -54,6 +54,31 @@ def test_each_instance_comes_first_about_equally_often():
     rng = Random(1)
     firsts = Counter(str(parse(respond(query(), THREE, rng, None)).answer[0][0]) for _ in range(300))
     assert len(firsts) == 3 and min(firsts.values()) > 70
+
+
+@pytest.mark.parametrize(("kind", "prefix"), [("A", "10.0.0."), ("AAAA", "fd00::")])
+def test_a_limited_answer_is_a_random_sample_and_srv_stays_complete(kind, prefix):
+    zones = zones_of(*(provider(f"web{number}", f"{prefix}{number}") for number in (1, 2, 3)), addresses_max=2)
+    rng = Random(1)
+    responses = [parse(respond(query(kind=kind), zones, rng, NETWORK_BYTES_MAX)) for _ in range(30)]
+    assert {(len(one.answer), one.flags & dns.flags.TC) for one in responses} == {(2, 0)}
+    assert len(set(map(summary, responses))) == 3
+    locations = look_up(zones, kind="SRV")
+    assert len(locations.answer) == len(locations.additional) == 3
+
+
+@pytest.mark.parametrize("kind", ["A", "SRV"])
+def test_a_truncated_answer_keeps_its_instances_but_each_node_has_others(kind):
+    rng = Random(1)
+
+    def listed(members, own_name="lb1"):
+        return set(summary(parse(respond(query(kind=kind), zones_of(*members, own_name=own_name), rng, 512)))[1:])
+
+    members = providers(300)
+    first = listed(members)
+    assert listed(reversed(members)) == first
+    assert len(first - listed(members[1:])) <= 1
+    assert len(first & listed(members, "lb2")) < len(first) / 2
 
 
 @pytest.mark.parametrize("want_dnssec", [False, True])

@@ -96,6 +96,14 @@ def test_other_zones_are_refused(name):
     assert not response.flags & dns.flags.AA and not response.authority
 
 
+@pytest.mark.parametrize("domain", ["consul", "dc1.consul"])
+@pytest.mark.parametrize(("prefix", "expected"), [("", EMPTY), ("db.", UNKNOWN), ("www.example.com.", UNKNOWN)])
+def test_other_names_in_consuls_domain_do_not_exist_even_while_the_list_is_uncertain(domain, prefix, expected):
+    response = look_up(zones_of(domain=domain, uncertain=True), prefix + domain)
+    assert summary(response) == expected
+    assert [str(rrset.name) for rrset in response.authority] == [f"{domain}."]
+
+
 def test_the_domain_may_have_several_labels_capitals_and_a_final_dot():
     result = answer([provider("a", "10.0.0.1")], "web.service.dc1.example", "SRV", domain="DC1.Example.")
     assert result == ("NOERROR", "1 1 80 a.node.dc1.example.")
@@ -127,12 +135,21 @@ def test_the_longest_name_that_fits_is_served():
 
 
 @pytest.mark.parametrize(
-    "name", ["a b", "jürgen", "a..b", "a.", "*", "a\n", "\udcff", "\u212a", "x" * 64, LONGEST + "x"]
+    "name", ["a b", "jürgen", "a..b", "a..", "0A000002.addr", "*", "a\n", "\udcff", "\u212a", "x" * 64, LONGEST + "x"]
 )
-def test_a_member_without_a_host_name_has_an_address_in_its_service_but_no_srv(name):
+def test_a_member_without_a_host_name_has_an_srv_target_that_is_made_from_its_address(name):
     members = [provider(name, "10.0.0.1")]
     assert answer(members) == ("NOERROR", "10.0.0.1")
-    assert answer(members, kind="SRV") == EMPTY
+    assert answer(members, kind="SRV") == ("NOERROR", "1 1 80 0a000001.addr.node.internal.")
+    assert answer(members, "0a000001.addr.node.internal") == ("NOERROR", "10.0.0.1")
+    assert answer(members, "0a000002.addr.node.internal") == UNKNOWN
+    assert answer(members, "addr.node.internal") == EMPTY
+
+
+def test_a_trailing_dot_in_the_name_of_a_member_is_ignored():
+    members = [provider("web2.shop.test.", "10.0.0.1")]
+    assert answer(members, kind="SRV") == ("NOERROR", "1 1 80 web2.shop.test.node.internal.")
+    assert answer(members, "web2.shop.test.node.internal") == ("NOERROR", "10.0.0.1")
 
 
 def test_names_that_differ_only_in_case_share_their_records():
@@ -143,7 +160,11 @@ def test_names_that_differ_only_in_case_share_their_records():
 
 @pytest.mark.parametrize("web", ["", "81", "80:drained"])
 def test_a_shared_name_is_no_srv_target_if_it_also_leads_elsewhere(web):
-    assert answer([provider("web1", "10.0.0.1"), provider("WEB1", "10.0.0.2", web)], kind="SRV") == EMPTY
+    members = [provider("web1", "fd00::1"), provider("WEB1", "10.0.0.2", web)]
+    target = f"fd00{1:028}.addr.node.internal."
+    other = ["1 1 81 0a000002.addr.node.internal."] if web == "81" else []
+    assert answer(members, kind="SRV") == ("NOERROR", f"1 1 80 {target}", *other)
+    assert answer(members, target, "AAAA") == ("NOERROR", "fd00::1")
 
 
 def test_a_live_member_does_not_share_its_name_with_a_failed_one():

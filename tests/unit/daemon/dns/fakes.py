@@ -17,6 +17,7 @@ class Cluster:
 
     def __init__(self, *members: Member, not_ready: str = "") -> None:
         self.node = self.serf = self.missed_departures = self
+        self.name = "me"
         self.clock = trio.current_time
         self.guard = Guard()
         self.faults = Faults(self.clock, self.guard)

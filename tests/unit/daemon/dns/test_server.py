@@ -8,6 +8,7 @@ import pytest
 import trio
 import trio.testing
 
+from gossipd.config.sections import DnsSection
 from gossipd.core.dns.responder import NETWORK_BYTES_MAX, QUERY_BYTES_MAX, respond
 from gossipd.daemon.dns import server
 from gossipd.daemon.dns.server import (
@@ -57,7 +58,7 @@ async def running(cluster=None, host="127.0.0.1"):
     cluster = bench.cluster
     with trio.fail_after(1000):
         async with trio.open_nursery() as nursery:
-            arguments = cluster, cluster.catalog, cluster, "internal", bench.port, bench.port
+            arguments = cluster, cluster.catalog, cluster, DnsSection(), bench.port, bench.port
             bench.server = await nursery.start(run_dns, *arguments)
             yield bench
             nursery.cancel_scope.cancel()

@@ -7,6 +7,7 @@ from itertools import count
 import pytest
 import trio
 
+from gossipd.config.sections import DnsSection
 from gossipd.core.swim.table import Status
 from gossipd.daemon.dns import view
 from gossipd.daemon.dns.view import HOLD_POLL_S, HOLD_S, CurrentZones
@@ -28,7 +29,7 @@ def free_rebuilds(monkeypatch):
 
 
 def current(cluster):
-    return CurrentZones(cluster, cluster.catalog, cluster, "internal")
+    return CurrentZones(cluster, cluster.catalog, cluster, DnsSection())
 
 
 def answer(zones, name=WEB):

@@ -1,0 +1,144 @@
+"""The recipes of docs/services.md for resolvers and for HAProxy, with the real programs."""
+
+from __future__ import annotations
+
+import re
+import time
+from base64 import b64encode
+from collections import Counter
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from tests.bench.stand_in import StandIn
+from tests.packages.conftest import INSTALL
+from tests.support.paths import ROOT
+from tests.support.processes import wait_until
+
+WITHIN_S = 30.0
+KEY = bytes(32)
+MANUAL = dict(re.findall(r"^# (/etc/\S+)\n(.*?)^```", (ROOT / "docs/services.md").read_text(), re.M | re.S))
+# The machine is an instance too, which is the one that glibc prefers.
+NODE = f"""node.tags."service:web" = "8080"
+network.bind = "127.0.0.1"
+encryption.key = "{b64encode(KEY).decode()}"
+"""
+# This is the site's own name server.
+UPSTREAM = (
+    "systemd-run dnsmasq -k --conf-file=/dev/null --pid-file --no-resolv --bind-interfaces --port 5300 --local=/#/ "
+    "--host-record=db.internal,192.0.2.1 --host-record=db.example,192.0.2.2"
+)
+UNBOUND_OUTAGE_S = 95
+
+
+@pytest.fixture
+def machine(boot):
+    [machine] = boot("lb")
+    machine.run(f"{INSTALL} && {UPSTREAM}")
+    machine.write("/etc/gossipd/node.toml", NODE)
+    machine.write("/etc/nginx/sites-available/default", r'server { listen 8080; return 200 "$server_addr\n"; }')
+    machine.run("rm -f /etc/resolv.conf; echo nameserver 127.0.0.1 >/etc/resolv.conf")
+    copy_from_manual(machine, "/etc/gossipd/dns.toml")
+    machine.run("systemctl enable --now gossipd nginx")
+    return machine
+
+
+def copy_from_manual(machine, path):
+    machine.write(path, MANUAL[path])
+
+
+@contextmanager
+def instances(machine, count):
+    """Give the service web this many instances, which are all served by the machine's nginx."""
+    cluster = StandIn(count - 1, KEY, {"service:web": "8080"})
+    with ExitStack() as stack:
+        with machine.host.inside():
+            stack.enter_context(cluster.running())
+        with machine.client() as client:
+            client.join([cluster.seed])
+        machine.wait(f"test $(dig +short +tcp -p 8600 @127.0.0.1 web.service.internal SRV | wc -l) = {count}", WITHIN_S)
+        yield
+
+
+def requests(machine, count=150):
+    return Counter(machine.run(f"for i in $(seq {count}); do curl -sS web.service.internal:8080; done").splitlines())
+
+
+def assert_curl_uses_all_instances(machine):
+    served = requests(machine)
+    assert len(served) == 6 and all(address.startswith("127.") for address in served) and max(served.values()) < 75
+
+
+def resolve(machine, name):
+    return machine.run(f"getent ahostsv4 {name}").split()[0]
+
+
+def test_dnsmasq_spreads_requests_and_keeps_other_names_working(machine):
+    copy_from_manual(machine, "/etc/dnsmasq.d/gossipd.conf")
+    machine.write("/etc/dnsmasq.d/site.conf", "no-resolv\nserver=127.0.0.1#5300\nserver=/consul/127.0.0.1#8600\n")
+    machine.run("systemctl restart dnsmasq")
+    with instances(machine, 6):
+        assert_curl_uses_all_instances(machine)
+        assert resolve(machine, "db.internal") == "192.0.2.1"
+
+        machine.run("sed -i /addresses_max/d /etc/gossipd/dns.toml; systemctl restart gossipd")
+        machine.wait("test $(dig +short web.service.internal | wc -l) = 6", WITHIN_S)
+        assert requests(machine, 20) == {"127.0.0.1": 20}
+
+        machine.run("""echo 'domain = "consul"' >>/etc/gossipd/dns.toml; systemctl restart gossipd""")
+        machine.run("echo search service.consul node.consul consul example >>/etc/resolv.conf")
+        assert (resolve(machine, "lb.node"), resolve(machine, "db")) == ("127.0.0.1", "192.0.2.2")
+
+
+def test_unbound_resolves_names_right_after_a_long_stop_of_gossipd(machine):
+    copy_from_manual(machine, "/etc/unbound/unbound.conf.d/gossipd.conf")
+    site = 'forward-zone:\n  name: "."\n  forward-addr: 127.0.0.1@5300\n'
+    machine.write("/etc/unbound/unbound.conf.d/site.conf", site)
+    machine.run("systemctl restart unbound")
+    assert (resolve(machine, "web.service.internal"), resolve(machine, "db.internal")) == ("127.0.0.1", "192.0.2.1")
+    machine.run("systemctl stop gossipd")
+    machine.output(f"timeout {UNBOUND_OUTAGE_S} sh -c 'while sleep 1; do dig +time=1 web.service.internal; done'")
+    machine.run("systemctl start gossipd")
+    assert resolve(machine, "lb.node.internal") == "127.0.0.1"
+    machine.wait("getent ahostsv4 web.service.internal", 15.0)  # unbound caches a failure for 5 s.
+
+
+def test_systemd_resolved_sends_only_the_two_zones_to_gossipd(machine):
+    machine.write("/etc/systemd/resolved.conf.d/site.conf", "[Resolve]\nDNS=127.0.0.1:5300\n")
+    machine.run("dpkg -i /root/systemd-resolved_*.deb")
+    copy_from_manual(machine, "/etc/systemd/system/gossipd-resolved.service")
+    machine.run("systemctl enable gossipd-resolved; systemctl restart systemd-resolved")
+    machine.wait("getent ahostsv4 lb.node.internal", WITHIN_S)
+    machine.power_off()
+    machine.boot()
+    machine.wait("getent ahostsv4 lb.node.internal", WITHIN_S)
+    machine.run(f"{UPSTREAM}; systemctl restart systemd-resolved")
+    machine.wait("getent ahostsv4 lb.node.internal", WITHIN_S)
+    with instances(machine, 6):
+        assert_curl_uses_all_instances(machine)
+
+    def queued_bytes():
+        return int(machine.run("ss -Huln sport = 8600").split()[1])
+
+    machine.run("systemctl kill -s STOP gossipd")
+    assert (resolve(machine, "db.internal"), resolve(machine, "db.example")) == ("192.0.2.1", "192.0.2.2")
+    machine.run("! getent hosts unknown.example 192.0.2.9")
+    assert queued_bytes() == 0
+    machine.output("dig +time=1 +tries=1 web.service.internal")
+    assert queued_bytes() > 0
+
+
+@pytest.mark.parametrize("edit", ["", "s/payload_size .*/payload_size 8192/"], ids=["complete", "truncated"])
+def test_haproxy_keeps_its_servers_among_300_instances(machine, edit):
+    def servers():
+        return set(machine.output("curl -s 'localhost/[1-128]'").splitlines())
+
+    machine.run(f"sed '{edit}' /usr/share/doc/gossipd/examples/render/haproxy-dns.cfg >>/etc/haproxy/haproxy.cfg")
+    with instances(machine, 300):
+        machine.run("systemctl restart haproxy")
+        wait_until(lambda: sum(line.startswith("127.") for line in servers()) == 64, "all slots are used", WITHIN_S)
+        first = servers()
+        for _ in range(5):
+            time.sleep(1)  # HAProxy asks twice a second.
+            assert servers() == first
+        assert "DOWN" not in machine.run("journalctl -u haproxy")
