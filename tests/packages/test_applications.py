@@ -67,10 +67,10 @@ def machine(packages):
 
 
 def wait_for_a_poll(machine):
-    """Crash the unit "other", and wait for its return. It is the last one that each poll examines."""
+    """Make the unit "other" exit, and wait for its return. It is the last one that each poll examines."""
     wait_for_state(machine, "other", "up")
     before = invocation(machine, "gossipd-drain@other").strip()
-    machine.run("systemctl kill -s KILL other")
+    machine.run("systemctl kill other")
     machine.wait(f"test $(systemctl show -P InvocationID gossipd-drain@other) != {before}", WITHIN_S)
     machine.wait("systemctl is-active gossipd-drain@other", WITHIN_S)
     machine.run("gossipctl drain other --wait 0; gossipctl undrain other")  # This ends the hold-down.
@@ -102,6 +102,17 @@ def test_a_unit_that_is_stopped_while_it_waits_for_its_restart_stays_stopped(mac
     machine.run("systemctl stop app")
     wait_for_a_poll(machine)
     assert machine.output("systemctl is-active app") == "inactive\n"
+    machine.run("systemctl start app; gossipctl undrain app")
+
+
+def test_a_unit_is_started_neither_after_a_crash_nor_beside_a_conflicting_one(machine):
+    wait_for_state(machine, "app", "up")
+    machine.run("systemctl revert app; gossipctl drain app --wait 0; systemctl kill -s KILL app")
+    wait_for_a_poll(machine)
+    assert machine.output("systemctl is-active app") == "failed\n"
+    machine.run("systemd-run --unit rival -p Conflicts=app.service sleep 1000; systemctl restart app.socket")
+    wait_for_a_poll(machine)
+    assert machine.output("systemctl is-active app rival").split() == ["failed", "active"]
     machine.run("systemctl start app; gossipctl undrain app")
 
 

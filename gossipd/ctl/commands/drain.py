@@ -188,7 +188,7 @@ def _show(result: DrainResult, lines: list[str], arguments: Arguments) -> None:
     }
     show_message(arguments, record, "".join(f"{printable(line)}\n" for line in lines))
     if result.unsaved:
-        warn(f"warning: the {arguments.name} will not survive a restart until gossipd can save it: {result.unsaved}")
+        warn(f"warning: the {arguments.name} will not survive a restart until gossipd has saved it: {result.unsaved}")
 
 
 def _describe_doubt(doubt: Doubt) -> str:
