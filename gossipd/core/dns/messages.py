@@ -86,9 +86,14 @@ def encode_name(name: Name) -> bytes:
     return b"".join(bytes((len(label),)) + label for label in name) + b"\0"
 
 
+def name_size(name: Name) -> int:
+    """Return the length of `encode_name(name)`, without encoding it."""
+    return sum(map(len, name)) + len(name) + 1
+
+
 def is_too_long(name: Name) -> bool:
     """Return True if the encoded name would exceed NAME_BYTES_MAX."""
-    return sum(map(len, name)) + len(name) >= NAME_BYTES_MAX
+    return name_size(name) > NAME_BYTES_MAX
 
 
 def lowercase(name: Name) -> Name:

@@ -34,6 +34,7 @@ from gossipd.core.dns.messages import (
     RecordBody,
     Writer,
     lowercase,
+    name_size,
 )
 from gossipd.core.dns.zones import Code, Entry, Zones
 from gossipd.errors import WireError
@@ -157,7 +158,7 @@ def _choose_answers(
     for record in _candidates(entry, kind, addresses_max, room, rng):
         room -= _RECORD_HEAD_BYTES + len(record.data)
         if record.target:
-            room -= sum(map(len, record.target)) + len(record.target) + 1
+            room -= name_size(record.target)
         if room < 0:
             break
         answers.append(record)

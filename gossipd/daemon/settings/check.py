@@ -34,7 +34,6 @@ from gossipd.daemon.handlers.service.lookup import verify_owner
 from gossipd.daemon.services.tls import tls_context
 from gossipd.daemon.services.units import unit_warnings
 from gossipd.daemon.settings.validation import resolve_permissions, validate
-from gossipd.daemon.system.sandbox import PRIVILEGED_PORTS, lowest_port, port_warnings, sandbox_warnings
 from gossipd.errors import ConfigError
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.shell import REDIRECTION_WARNING, is_command_misread, is_script_misread
@@ -94,6 +93,7 @@ def run_check(arguments: Arguments) -> None:
     # A running daemon does not need these.
     from gossipd.daemon.settings.check_signers import SignersCheck
     from gossipd.daemon.settings.check_templates import HandlerTemplates
+    from gossipd.daemon.system.sandbox import PRIVILEGED_PORTS, lowest_port, port_warnings, sandbox_warnings
 
     paths = arguments.paths
     if not (paths or arguments.flags.values or arguments.flags.handler_specs):
