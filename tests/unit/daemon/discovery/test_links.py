@@ -13,6 +13,7 @@ from gossipd.daemon.discovery import links
 from gossipd.daemon.discovery.links import BoundLink, find_links, group_address, open_group_socket, open_query_socket
 from gossipd.daemon.net import interfaces
 from gossipd.daemon.net.interfaces import IFF_MULTICAST, IFF_RUNNING, IFF_UP
+from tests.support.processes import reserve_port
 
 TABLE = """\
 00000000000000000000000000000001 01 80 10 80       lo
@@ -26,6 +27,14 @@ fe80000000000000903bfbfffe10bab2 04 40 20 88    wlan1
 def loopback() -> BoundLink:
     (bound,) = find_links(["lo"], v4=True, v6=False, loopback=False)
     return bound
+
+
+@pytest.fixture
+def mdns_port(monkeypatch):
+    """Move mDNS to a private port, since the daemons of tests that run in parallel multicast to port 5353."""
+    port = reserve_port()
+    monkeypatch.setattr(links, "MDNS_PORT", port)
+    return port
 
 
 def test_addresses_that_are_not_ready_are_left_out(monkeypatch, tmp_path):
@@ -54,7 +63,7 @@ def test_families_and_names_select_the_links():
     assert not any(bound.link.v6 for bound in find_links([], v4=True, v6=False, loopback=False))
 
 
-def test_a_query_reaches_every_socket_on_the_port_and_the_response_reaches_the_querier():
+def test_a_query_reaches_every_socket_on_the_port_and_the_response_reaches_the_querier(mdns_port):
     bound = loopback()
     with open_group_socket(bound) as first, open_group_socket(bound) as second, open_query_socket(bound) as querier:
         for sock in (first, second, querier):
@@ -64,18 +73,18 @@ def test_a_query_reaches_every_socket_on_the_port_and_the_response_reaches_the_q
         assert [data for data, _ in received] == [b"question"] * 2
         first.sendto(b"answer", received[0][1])
         data, source = querier.recvfrom(100)
-        assert data == b"answer" and source[1] == 5353
+        assert data == b"answer" and source[1] == mdns_port
 
 
-def test_packets_for_the_hosts_own_port_5353_are_left_to_others():
+def test_packets_for_the_hosts_own_mdns_port_are_left_to_others(mdns_port):
     bound = loopback()
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as avahi, open_query_socket(bound) as sender:
         avahi.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        avahi.bind(("0.0.0.0", 5353))
+        avahi.bind(("0.0.0.0", mdns_port))
         with open_group_socket(bound) as ours:
             avahi.settimeout(5.0)
             for number in range(20):
-                sender.sendto(b"%d" % number, ("127.0.0.1", 5353))
+                sender.sendto(b"%d" % number, ("127.0.0.1", mdns_port))
             assert [avahi.recv(100) for _ in range(20)] == [b"%d" % number for number in range(20)]
             with pytest.raises(BlockingIOError):
                 ours.recv(100)
