@@ -335,11 +335,12 @@ HANDLER_SETTINGS: dict[str, Setting] = {
         "The user to run the script as. If empty, the script runs as the daemon's own user.",
     ),
     "signers": Setting(
-        Text('an absolute path, such as "/root/.ssh/authorized_keys"', pattern=r"(/[^\x00-\x1f]*)?"),
+        Text('an absolute path, such as "/etc/gossipd/signers"', pattern=r"(/[^\x00-\x1f]*)?"),
         "",
         "A file of public SSH keys in the format of authorized_keys. The script runs only for a query that one of "
-        "these keys has signed. Lines with options do not count. The key on may then list only queries. If empty, "
-        "every member can run the script.",
+        "these keys has signed. Lines with options do not count. A line PRINCIPALS cert-authority KEY accepts "
+        "certificates, and a file with the same name and the suffix .revoked is a revocation list. The key on may "
+        "then list only queries. If empty, every member can run the script.",
     ),
     "queue": Setting(
         Text("a name", pattern=r"\S*"),

@@ -11,6 +11,7 @@ from hashlib import sha256
 from typing import NamedTuple
 
 from gossipd.errors import GossipdError
+from gossipd.model.handlers import RUN_ID_DIGITS, is_run_id
 
 NAMESPACE = "gossipd-query"
 """The namespace for `ssh-keygen -Y`. It keeps signatures that a key has made for git or for files from counting."""
@@ -96,6 +97,15 @@ def parse_statement(line: bytes) -> Statement:
     if statement.expires - statement.signed > VALID_MAX_S:
         raise InvalidStatement(f"the signature is valid for more than {VALID_MAX_S // 60} minutes, which is the limit")
     return statement
+
+
+def run_id_of(signature: bytes) -> str:
+    """Return the ID of the run that a signature starts, which is the end of its nonce, or "" if it has none."""
+    try:
+        run_id = parse_statement(split_signature(signature)[0]).nonce[-RUN_ID_DIGITS:]
+    except InvalidStatement:
+        return ""
+    return run_id if is_run_id(run_id) else ""
 
 
 def quoted(text: str) -> str:

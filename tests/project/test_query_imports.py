@@ -34,7 +34,7 @@ NEVER_AFTERWARDS = (
 )
 # The same, unless the query is of this kind.
 ONLY_ROLLING = (f"{QUERY}.command:run_query", f"{QUERY}.json_views:_not_back_record")
-ONLY_SIGNED = (f"{QUERY}.command:_signing_failure",)
+ONLY_SIGNED = (f"{QUERY}.command:_signing_failure", f"{QUERY}.command:_explain_refusals")
 ONLY_ROLLING_OR_SIGNED = (f"{QUERY}.reporter:report",)
 
 SCRIPT = f"""

@@ -45,6 +45,7 @@ def _run_signed(sender: QuerySender, targets: Targets, report: Report, summary: 
     if not targets.alive:
         return
     signer = Signer(sender.client, sender.request, targets.tags, SIGNATURE_VALID_S, report)
+    summary.signing_key = signer.key
     signer.sign(targets.alive)
     try:
         result = sender.send(targets.alive if targets.nodes else [], targets.tags, signature=signer.signature)

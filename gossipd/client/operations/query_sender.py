@@ -10,6 +10,7 @@ from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost,
 from gossipd.client.operations.arrivals import Arrival, Omission, Receiver
 from gossipd.client.operations.outputs import Fetcher
 from gossipd.client.operations.reconnection import RESTART_TIMEOUT_S, reconnect
+from gossipd.model.handlers import REFUSAL_PREFIX, RUN_ID_DIGITS
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -24,7 +25,8 @@ Interruption = KeyboardInterrupt | ClientError
 class Request:
     """What is sent, as `Client.query` describes it.
 
-    `key_file` is the private or public key for a query that `is_signed`. With "", `signing_key.py` looks for a key.
+    `key_file` selects the key for a query that `is_signed`, as `signing_key.py` describes. `run_id` becomes a part of
+    each signature.
     """
 
     def __init__(
@@ -45,6 +47,7 @@ class Request:
         self.timeout_s = timeout_s
         self.is_signed = is_signed
         self.key_file = key_file
+        self.run_id = os.urandom(RUN_ID_DIGITS // 2).hex()
 
 
 class QueryResult:
@@ -79,6 +82,7 @@ class QuerySender:
         self.has_timed_out = False  # whether `query` has lasted for the whole timeout of the request
         self.ended: set[str] = set()
         self.failed: set[str] = set()
+        self.was_refused = False  # whether any member has refused the signature
         self.fetching: set[str] = set()
         self.on_reconnect: Callable[[Client], None] | None = None  # is called with each client that replaces `client`
         self.client = connect()
@@ -179,6 +183,8 @@ class QuerySender:
             self.ended.add(answer.node)
         if answer.failed:
             self.failed.add(answer.node)
+            if not answer.duration_s and (answer.payload or b"").startswith(REFUSAL_PREFIX.encode()):
+                self.was_refused = True
         arrival = Arrival(answer, self.elapsed_ms())
         if answer.reference:
             self.fetching.add(answer.node)

@@ -9,6 +9,7 @@ from gossipd.errors import GossipdError
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from gossipd.client.operations.query_progress import Unready
+    from gossipd.client.operations.signing_key import SigningKey
 
 
 class QuerySummary:
@@ -33,6 +34,7 @@ class QuerySummary:
         self.missed: list[str] = []  # those of `not_alive` without which the query has not done its job
         self.not_back: list[Unready] = []  # the members that a rolling run has not seen ready when it ended
         self.is_wait_over = False  # whether they have used up the time that the run waits for them
+        self.signing_key: SigningKey | None = None
         self.interruption: KeyboardInterrupt | GossipdError | None = None  # what has ended the query early
 
     def add(self, query: Query, expected: list[str] | None) -> None:

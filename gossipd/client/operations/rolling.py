@@ -106,6 +106,7 @@ class _RollingRun:
 
     def run(self) -> QuerySummary:
         summary = self._summary
+        summary.signing_key = self._signer.key if self._signer else None
         try:
             self._prepare()
             self._run_batches()

@@ -15,14 +15,14 @@ from gossipd.client.filters import anchored
 from gossipd.client.operations.query_progress import Report, SignatureAged, Signing, TouchNeeded, reporting
 from gossipd.client.operations.query_sender import Request
 from gossipd.client.operations.signing_errors import KeygenFailed, KeygenMissing, SignedQueryTooLarge, SigningError
-from gossipd.client.operations.signing_key import SigningKey, select_key
+from gossipd.client.operations.signing_key import CERTIFICATE_FILE_SUFFIX, SigningKey, select_key
 from gossipd.memory_file import memory_file
 from gossipd.model.handlers import script_input
 from gossipd.model.statement import CLOCK_SKEW_S, NAMESPACE, Statement, encode_statement, input_digest, join_signature
 from gossipd.text import to_text
 
 ATTEMPTS_MAX = 3  # how often a statement is signed if each one has aged too much at the prompt
-NONCE_BYTES = 16
+NONCE_BYTES = 8  # the ID of the run follows them
 TOUCH_PROMPT = "Confirm user presence"  # ssh-keygen writes this to standard error, and other prompts to the terminal
 
 
@@ -37,7 +37,8 @@ class Signer:
         self.require_support(client)
         if shutil.which("ssh-keygen") is None:
             raise KeygenMissing
-        self._key = select_key(request.key_file, report)
+        self.key = select_key(request.key_file, report)
+        self._run_id = request.run_id
         self._name = request.name
         self._payload = request.payload or b""
         self._cluster = DaemonState(client.stats()).cluster
@@ -63,7 +64,7 @@ class Signer:
         for _ in range(ATTEMPTS_MAX):
             statement = self._new_statement(nodes)
             line = encode_statement(statement)
-            self.signature = join_signature(line, _run_ssh_keygen(self._key, line, self._report))
+            self.signature = join_signature(line, _run_ssh_keygen(self.key, line, self._report))
             self._expires = statement.expires
             if len(self._payload) + len(self.signature) > BODY_BYTES_MAX:
                 raise SignedQueryTooLarge(len(self._payload), len(self.signature), BODY_BYTES_MAX)
@@ -82,7 +83,7 @@ class Signer:
             nodes=nodes,
             signed=now,
             expires=now + self._valid_s,
-            nonce=os.urandom(NONCE_BYTES).hex(),
+            nonce=os.urandom(NONCE_BYTES).hex() + self._run_id,
         )
 
 
@@ -116,7 +117,8 @@ def _run_ssh_keygen(key: SigningKey, statement: bytes, report: Report) -> bytes:
     if status or not signature:
         complaint = "; ".join(complaints) or f"it exited with status {status}"
         needs_terminal = "passphrase" in complaint and not _has_terminal()
-        raise KeygenFailed(key.name, complaint, key_file="" if key.public else key.name, needs_terminal=needs_terminal)
+        key_file = "" if key.public else key.name.removesuffix(CERTIFICATE_FILE_SUFFIX)
+        raise KeygenFailed(key.name, complaint, key_file=key_file, needs_terminal=needs_terminal)
     return signature
 
 

@@ -7,6 +7,9 @@ from collections.abc import Collection
 from enum import Enum
 
 from gossipd.core.commands import QueryAnswer, QueryOutcome, StartQuery
+from gossipd.model.exec_payload import logged_command
+from gossipd.model.handlers import EXEC_QUERY
+from gossipd.model.statement import run_id_of
 
 NAMES_MAX = 50  # Each list of members in a log line is cut off after this many names.
 LABEL_MAX = 200  # The client's label is cut off after this many characters.
@@ -33,7 +36,7 @@ _FAILURES = (_MemberResult.FAILED, _MemberResult.NO_RESULT, _MemberResult.NO_ACK
 class QueryLog:
     """Writes one log line when a query is sent, and one when it ends, even if its client has disconnected.
 
-    Neither line contains the payload or the responses, which may be secret.
+    Neither line contains the payload or the responses, which may be secret. A signed command gets a line of its own.
     """
 
     def __init__(self, query: StartQuery, peer: str, label: str) -> None:
@@ -52,6 +55,9 @@ class QueryLog:
             targets.append(f"tags={query.tags!r}")
         verb = "resumed" if query.resumes else "sent"
         log.info("%s %s %s", verb, self._common_fields, " ".join(targets) or "nodes=all")
+        if query.name == EXEC_QUERY and query.signature and not query.resumes:
+            command = logged_command(query.payload or b"")
+            log.info("signed %s id=%s %s", self._common_fields, run_id_of(query.signature), command)
 
     def note_response(self, response: QueryAnswer) -> None:
         """Update a member's result from its acknowledgement, progress report, script result or plain response."""

@@ -186,7 +186,7 @@ def unsigned_warnings(handlers: Sequence[Handler]) -> Iterator[str]:
         if any((QUERY, EXEC_QUERY) in handler.filters for handler in unsigned):
             yield (
                 f"handler {abbreviate(script)}: runs for query:{EXEC_QUERY} without signers, so every member of the "
-                'cluster can use it; add a line such as signers = "/root/.ssh/authorized_keys"'
+                'cluster can use it; add a line such as signers = "/etc/gossipd/signers"'
             )
         elif unsigned and script in signed:
             yield (

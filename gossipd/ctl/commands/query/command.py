@@ -55,6 +55,7 @@ def run_query(
     view.finish(summary, sender.elapsed_ms())
     view.explain_incomplete_outputs()
     _explain_members_that_ran_nothing(options, summary)
+    _explain_refusals(sender, summary)
     _explain_missing_results(options, summary, sender.has_timed_out)
     if isinstance(summary.interruption, SigningError):
         failure = _signing_failure(summary.interruption, options)
@@ -152,6 +153,13 @@ def _explain_members_that_ran_nothing(options: QueryOptions, summary: QuerySumma
             f"not run: {clause(summary.no_handler, 'has', 'have')} no handler for query:exec; to add one, see:",
             "gossipctl exec --help",
         )
+
+
+def _explain_refusals(sender: QuerySender, summary: QuerySummary) -> None:
+    if sender.was_refused and summary.signing_key:
+        from gossipd.ctl.commands.query.refusals import list_keys
+
+        list_keys(summary.signing_key)
 
 
 def _explain_missing_results(options: QueryOptions, summary: QuerySummary, has_timed_out: bool) -> None:

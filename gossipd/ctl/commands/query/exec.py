@@ -6,7 +6,6 @@ import os
 import sys
 
 from gossipd.client.calls import BODY_BYTES_MAX
-from gossipd.client.operations.exec_payload import INPUT_BYTES_MAX, compose_payload
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.commands.query import command
@@ -14,6 +13,7 @@ from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.stray_input import StrayInput, find_stray_input, has_piped_data
 from gossipd.ctl.text.output import warn
 from gossipd.ctl.text.progress import Progress
+from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.shell import REDIRECTION_WARNING, is_script_misread
 from gossipd.text import printable, to_text

@@ -17,6 +17,7 @@ def preload(*, is_rolling: bool, is_signed: bool) -> None:
     if is_rolling:
         import gossipd.ctl.commands.query.resume
     if is_signed:
+        import gossipd.ctl.commands.query.refusals
         import gossipd.ctl.commands.query.signing_advice
     if is_rolling or is_signed:
         # An upgrade of the whole system may remove this version of Python too.

@@ -37,6 +37,8 @@ def _advice(error: SigningError) -> Advice | None:
             return _sudo_advice() or ("add a key with ssh-add, log in with ssh -A, or use --key FILE", "")
         case KeyNotInAgent():
             return _sudo_advice() or ("add it with ssh-add, or name the private key", "")
+        case UnusableKey():
+            return _sudo_advice()
         case KeygenMissing():
             return "it is in the package openssh-client (on Fedora, openssh)", ""
         case KeygenFailed():

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import QUERY, matches_kind_and_name
 from gossipd.daemon.handlers.launch.user import HandlerError
+from gossipd.model.handlers import REFUSAL_PREFIX
 
 REFUSAL_LOG_INTERVAL_S = 10.0  # Any member can cause refusals, so those of one script are logged at most this often.
 
@@ -25,7 +26,7 @@ class Refused(HandlerError):
     """A handler with `signers` does not run for a query. Any member can cause this, so it is not a fault."""
 
     def __init__(self, reason: str) -> None:
-        super().__init__(f"refused: {reason}")
+        super().__init__(REFUSAL_PREFIX + reason)
         self.reason = reason
 
 

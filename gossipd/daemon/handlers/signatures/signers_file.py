@@ -1,40 +1,40 @@
 """Reads the file that a handler's `signers` names: public SSH keys, one on each line, as in authorized_keys.
 
-A line counts only if it begins with the type of a plain key. Options restrict a key in ways that only sshd enforces, so
-ignoring them would turn a key for backups into one for root. The file is never passed to ssh-keygen, whose own format
-reads an option as the name of a signer. No message quotes the file, which may be a private key.
+A key counts only if its line begins with its type. Options restrict a key in ways that only sshd enforces, so ignoring
+them would turn a key for backups into one for root. The file is never passed to ssh-keygen, whose own format reads an
+option as the name of a signer. No message quotes the file, which may be a private key.
+
+A certificate authority counts only in ssh-keygen's format, `PRINCIPALS cert-authority KEY`. With sshd's, a handler that
+uses root's authorized_keys would trust all users of every authority in that file.
 """
 
 from __future__ import annotations
 
 import re
-from base64 import b64decode, b64encode
 from dataclasses import dataclass, field
-from hashlib import sha256
 
 from gossipd.config.source import read_text
 from gossipd.errors import ConfigError
+from gossipd.model.ssh_keys import (
+    CERTIFICATE_SUFFIX,
+    FIELD_COUNTS,
+    decode_key,
+    format_key,
+    is_complete,
+    key_fingerprint,
+    type_of,
+)
 
 COMMENT_CHARACTERS_MAX = 200  # A longer comment is cut, because it goes into the log and the script's environment.
-CERTIFICATE_SUFFIX = "-cert-v01@openssh.com"
-FIELD_COUNTS = {
-    "ssh-ed25519": 2,
-    "ssh-rsa": 3,
-    "ecdsa-sha2-nistp256": 3,
-    "ecdsa-sha2-nistp384": 3,
-    "ecdsa-sha2-nistp521": 3,
-    "sk-ssh-ed25519@openssh.com": 3,
-    "sk-ecdsa-sha2-nistp256@openssh.com": 4,
-}
-"""The supported types of keys, each with the number of length-prefixed fields in its binary form."""
 
 TWO_KEYS = "has a second key; give each key its own line"
 """The only reason in `ignored_lines` that leaves a key of the line in effect, the first one."""
 
-_LENGTH_BYTES = 4
 _BLANKS = re.compile(r"[ \t]+")
-_KEY_IN_COMMENT = re.compile(r"(?:ssh|ecdsa|sk)-[\w@.-]{1,60}[ \t]+(AAAA[\w+/=]+)", re.ASCII)
-_KEY_IN_LINE = re.compile(rf"(?:^|[ \t]){_KEY_IN_COMMENT.pattern}", re.ASCII)
+KEY_IN_TEXT = re.compile(r"(?:ssh|ecdsa|sk)-[\w@.-]{1,60}[ \t]+(AAAA[\w+/=]+)", re.ASCII)
+_KEY_IN_LINE = re.compile(rf"(?:^|[ \t]){KEY_IN_TEXT.pattern}", re.ASCII)
+_OPTION = r'(?:namespaces|valid-after|valid-before)="[^"\\\s]+"'  # ssh-keygen enforces these.
+_AUTHORITY = re.compile(rf'("?)(?P<principals>[^\s"=]+)\1[ \t]+(?:{_OPTION},)*cert-authority(?:,{_OPTION})*[ \t]+')
 _BLOCK_START = re.compile(r"-{4,5} ?BEGIN ")
 _BLOCK_END = re.compile(r"-{4,5} ?END ")
 _PRIVATE_KEY = "is a private key; use the public key, from the file that ends in .pub"
@@ -44,14 +44,24 @@ _PRIVATE_KEY = "is a private key; use the public key, from the file that ends in
 class Signer:
     """A key that may sign."""
 
-    key_type: str
     key: bytes  # This is the binary form (RFC 4253, section 6.6).
-    comment: str
+    comment: str  # For a certificate, this is its ID.
+    principal: str  # ssh-keygen verifies a signature under this name,
+    allowed_signers: str  # and with a file that has this text.
 
     @property
     def name(self) -> str:
         """The key's comment, or else its fingerprint."""
         return self.comment or key_fingerprint(self.key)
+
+
+@dataclass(frozen=True, slots=True)
+class Authority:
+    """A key whose certificates may sign, if they have a principal that matches the comma-separated patterns."""
+
+    key: bytes
+    principals: str
+    line: str  # This includes the options, but not the comment.
 
 
 @dataclass(slots=True)
@@ -60,12 +70,13 @@ class SignersFile:
 
     path: str
     signers: dict[bytes, Signer] = field(default_factory=dict)
+    authorities: list[Authority] = field(default_factory=list)
     ignored_lines: dict[int, str] = field(default_factory=dict)  # A reason follows the words "the line".
     ignored_keys: dict[bytes, int] = field(default_factory=dict)  # This has the line of each key that does not count.
 
     def require_signers(self) -> None:
         """Raise ConfigError, with the most likely cause, if no key counts."""
-        if not self.signers:
+        if not self.signers and not self.authorities:
             causes = (f": line {number} {reason}" for number, reason in self.ignored_lines.items())
             raise ConfigError(f"{self.path}: has no usable key{next(causes, '')}")
 
@@ -74,8 +85,8 @@ class SignersFile:
         subject = f"the key {key_fingerprint(key)}"
         if number := self.ignored_keys.get(key):
             return f"{subject} does not count: line {number} of {self.path} {self.ignored_lines[number]}"
-        if split_field(key)[0].endswith(CERTIFICATE_SUFFIX.encode()):
-            return "the query was signed with a certificate, which does not count; choose a plain key with --key"
+        if self.authorities:
+            return f"{subject} is not in {self.path}; --key selects another key, and --key cert your certificate"
         lines_of_other_keys = set(self.ignored_keys.values())
         for number, reason in self.ignored_lines.items():
             if number not in lines_of_other_keys:  # The line may be a damaged copy of this key.
@@ -104,17 +115,21 @@ def read_signers(path: str) -> SignersFile:
 
 def _add_line(file: SignersFile, number: int, line: str) -> None:
     """Add the key on a line to the signers, or record why it does not count."""
-    first_word, encoded, comment = [*_BLANKS.split(line, maxsplit=2), "", ""][:3]
+    authority = _AUTHORITY.match(line)
+    key_text = line[authority.end() :] if authority else line
+    first_word, encoded, comment = [*_BLANKS.split(key_text, maxsplit=2), "", ""][:3]
     if first_word in FIELD_COUNTS:
-        key = _decode(encoded)
-        if _is_complete(key, first_word):
-            printable = "".join(char if char.isprintable() else " " for char in comment[:COMMENT_CHARACTERS_MAX])
-            file.signers.setdefault(key, Signer(first_word, key, printable.strip()))
-            if second := _KEY_IN_COMMENT.search(comment):  # The key was appended to a file without a final newline.
-                file.ignored_lines[number] = TWO_KEYS
-                file.ignored_keys.setdefault(_decode(second[1]), number)
-        else:
+        key = decode_key(encoded)
+        if type_of(key) != first_word or not is_complete(key):
             file.ignored_lines[number] = "has an incomplete or damaged key; a key must be on one line"
+            return
+        if authority:
+            file.authorities.append(Authority(key, authority["principals"], authority[0] + format_key(key)))
+        else:
+            file.signers.setdefault(key, Signer(key, clean_comment(comment), "signer", f"signer {format_key(key)}"))
+        if second := KEY_IN_TEXT.search(comment):  # The key was appended to a file without a final newline.
+            file.ignored_lines[number] = TWO_KEYS
+            file.ignored_keys.setdefault(decode_key(second[1]), number)
         return
     match = _KEY_IN_LINE.search(line)
     if not match:
@@ -122,41 +137,18 @@ def _add_line(file: SignersFile, number: int, line: str) -> None:
         file.ignored_lines[number] = _PRIVATE_KEY if is_private else "is not a public SSH key"
         return
     if first_word.endswith(CERTIFICATE_SUFFIX):
-        reason = "is a certificate, and only plain keys are supported"
+        reason = "is a certificate; list its authority as PRINCIPALS cert-authority KEY, or its plain key"
     elif match.start() == 0:
         reason = "has a type of key that is not supported; use Ed25519, ECDSA or RSA"
     elif "cert-authority" in line[: match.start()]:
-        reason = "has the option cert-authority, and certificates are not supported"
+        reason = "has an authority that is not in the form PRINCIPALS cert-authority KEY"
     else:
         reason = "has options or other text before the key"
     file.ignored_lines[number] = reason
-    if key := _decode(match[1]):
+    if key := decode_key(match[1]):
         file.ignored_keys.setdefault(key, number)
 
 
-def _decode(encoded: str) -> bytes:
-    """Decode base64, or return b"" if it is invalid."""
-    try:
-        return b64decode(encoded, validate=True)
-    except ValueError:
-        return b""
-
-
-def _is_complete(key: bytes, key_type: str) -> bool:
-    """Return True if `key` is of this type, and has all the fields of that type and nothing else."""
-    fields = []
-    for _ in range(FIELD_COUNTS[key_type]):
-        value, key = split_field(key)
-        fields.append(value)
-    return fields[0] == key_type.encode() and all(fields) and not key
-
-
-def split_field(data: bytes) -> tuple[bytes, bytes]:
-    """Return the length-prefixed string at the start of `data` and what follows it. Both are empty if it is cut off."""
-    end = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES], "big")
-    return (data[_LENGTH_BYTES:end], data[end:]) if end <= len(data) else (b"", b"")
-
-
-def key_fingerprint(key: bytes) -> str:
-    """Return the fingerprint of a key, as `ssh-add -l` shows it."""
-    return "SHA256:" + b64encode(sha256(key).digest()).decode().rstrip("=")
+def clean_comment(text: str) -> str:
+    """Return a key's comment or a certificate's ID, as the log and a script may get it."""
+    return "".join(char if char.isprintable() else " " for char in text[:COMMENT_CHARACTERS_MAX]).strip()

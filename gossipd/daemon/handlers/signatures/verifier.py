@@ -12,7 +12,7 @@ import logging
 import re
 import shutil
 import time
-from base64 import b64decode, b64encode
+from base64 import b64decode
 from collections.abc import Callable, Mapping
 
 import trio
@@ -21,27 +21,25 @@ from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.service.lookup import verify_owner
+from gossipd.daemon.handlers.signatures.certificates import certified_signer
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
 from gossipd.daemon.handlers.signatures.conditions import verify_statement
-from gossipd.daemon.handlers.signatures.signers_file import (
-    Signer,
-    SignersFile,
-    key_fingerprint,
-    read_signers,
-    split_field,
-)
+from gossipd.daemon.handlers.signatures.revocations import read_revocations, revocations_path
+from gossipd.daemon.handlers.signatures.signers_file import Signer, SignersFile, read_signers
 from gossipd.daemon.handlers.signatures.used_signatures import UsedSignatures
 from gossipd.daemon.state.files import state_file
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import ConfigError
 from gossipd.memory_file import memory_file
+from gossipd.model.exec_payload import logged_command
 from gossipd.model.handlers import EXEC_QUERY
-from gossipd.model.statement import NAMESPACE, split_signature
+from gossipd.model.ssh_keys import key_fingerprint, parse_certificate, split_field, type_of
+from gossipd.model.statement import NAMESPACE, quoted, run_id_of, split_signature
 from gossipd.text import to_bytes, to_text
 
 VERIFY_TIMEOUT_S = 10.0  # This limits the verification of one query, including its work on the disk.
 ARMORED_BYTES_MAX = 16384  # This limits the output of ssh-keygen in a signature. With RSA-16384 it has 5.7 KB.
-LOGGED_CHARACTERS_MAX = 200  # The log has this much of a query's name, of a command, and of an error of ssh-keygen.
+LOGGED_CHARACTERS_MAX = 200  # The log has this much of a query's name, and of an error of ssh-keygen.
 SSH_KEYGEN = "ssh-keygen"
 
 _ARMOR = re.compile(rb"-----BEGIN SSH SIGNATURE-----\n([A-Za-z0-9+/=\n]+)\n-----END SSH SIGNATURE-----\n?")
@@ -65,14 +63,22 @@ class Verifier:
         self._used = UsedSignatures(state_file("signatures"))
         self._turn = trio.Lock()
 
-    def verify_setup(self, path: str) -> SignersFile:
-        """Return the signers in the file `path`. Raises CannotVerify if no signature could be accepted. This blocks."""
-        find_ssh_keygen()
+    def verify_setup(self, path: str) -> tuple[SignersFile, bytes]:
+        """Return the signers in the file `path`, and their revocation list. This blocks.
+
+        Raises CannotVerify if no signature could be accepted.
+        """
+        ssh_keygen = find_ssh_keygen()
+        revocations = b""
         try:
             if self._trusts_only_root:
                 verify_owner(path)
             file = read_signers(path)
             file.require_signers()
+            if list_path := revocations_path(path):
+                if self._trusts_only_root:
+                    verify_owner(list_path)
+                revocations = read_revocations(list_path, ssh_keygen)
         except ConfigError as error:
             raise CannotVerify(f"the signers cannot be used: {error}") from None
         self._used.verify_storage()
@@ -81,7 +87,7 @@ class Verifier:
                 verify_owner(self._used.directory)
             except ConfigError as error:
                 raise CannotVerify(f"the state directory cannot be used: {error}") from None
-        return file
+        return file, revocations
 
     async def admit(
         self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, claim: Claim
@@ -111,27 +117,32 @@ class Verifier:
         """Make all checks, log the acceptance, and return the signer. Raises Refused or OSError."""
         line, armored = split_signature(claim.signature)
         key, signature = _key_and_signature(armored)
-        file = await in_thread(self.verify_setup, handler.signers)
-        signer = file.signers.get(key)
+        file, revocations = await in_thread(self.verify_setup, handler.signers)
+        certificate = parse_certificate(key)
+        signer = certified_signer(certificate, file, self._wall_clock()) if certificate else file.signers.get(key)
         if signer is None:
             raise Refused(file.explain_absence(key))
-        await _run_ssh_keygen(signer, line, armored)
-        if signer.key_type.startswith(_FIDO_PREFIX):
+        if (rejection := await _run_ssh_keygen(signer, line, armored)) is not None:
+            raise Refused(f"the signature is not valid; {SSH_KEYGEN} reports {rejection!a}")
+        # ssh-keygen gives no reason for a revoked key, so a second run tells that from an invalid signature.
+        if revocations and await _run_ssh_keygen(signer, line, armored, revocations) is not None:
+            subject = f"the certificate {quoted(signer.name)}" if certificate else f"the key {key_fingerprint(key)}"
+            raise Refused(f"{subject} is revoked in {revocations_path(file.path)}")
+        if type_of(key).startswith(_FIDO_PREFIX):
             _require_touch(signature)
 
         statement = verify_statement(line, query_name, stdin, claim, self._wall_clock())
         await in_thread(self._used.use, line, statement.signed, handler)
 
-        command = to_text(stdin).removesuffix("\n")[:LOGGED_CHARACTERS_MAX]
-        log.info(
-            "signature accepted script=%r event=query:%s signer=%r key=%s input_sha256=%s%s",
-            abbreviate(handler.script),
-            query_name[:LOGGED_CHARACTERS_MAX],
-            signer.name,
-            key_fingerprint(key),
-            statement.input_sha256,
-            f" command={command!r}" if query_name == EXEC_QUERY else "",
-        )
+        fields = f"signer={signer.name!r} key={key_fingerprint(signer.key)}"
+        if certificate:
+            fields += f" principal={quoted(signer.principal)} serial={certificate.serial}"
+            fields += f" authority={key_fingerprint(certificate.authority)}"
+        fields += f" input_sha256={statement.input_sha256}"
+        if query_name == EXEC_QUERY:
+            fields += f" id={run_id_of(line)} {logged_command(stdin)}"
+        script = abbreviate(handler.script)
+        log.info("signature accepted script=%r event=query:%s %s", script, query_name[:LOGGED_CHARACTERS_MAX], fields)
         return signer
 
 
@@ -171,26 +182,35 @@ def _require_touch(signature: bytes) -> None:
         raise Refused("the FIDO key has signed without being touched; use a key that requires a touch")
 
 
-async def _run_ssh_keygen(signer: Signer, line: bytes, armored: bytes) -> None:
-    """Raise Refused unless ssh-keygen confirms that `signer` has signed `line`. Raises OSError if it cannot start."""
-    allowed_line = b"signer %b %b\n" % (signer.key_type.encode(), b64encode(signer.key))
-    with memory_file(allowed_line) as allowed, memory_file(armored) as signature:
+async def _run_ssh_keygen(signer: Signer, line: bytes, armored: bytes, revocations: bytes = b"") -> str | None:
+    """Return None if ssh-keygen confirms that `signer` has signed `line`, and otherwise its reason, which may be "".
+
+    Raises CannotVerify, or OSError if ssh-keygen cannot start.
+    """
+    with (
+        memory_file(to_bytes(f"{signer.allowed_signers}\n")) as allowed,
+        memory_file(armored) as signature,
+        memory_file(revocations) as revoked,  # ssh-keygen opens a list of text twice, so a pipe would revoke nothing.
+    ):
         files = ["-f", f"/proc/self/fd/{allowed}", "-s", f"/proc/self/fd/{signature}"]
+        if revocations:
+            files += ["-r", f"/proc/self/fd/{revoked}"]
         ended = await trio.run_process(
-            [find_ssh_keygen(), "-Y", "verify", "-n", NAMESPACE, "-I", "signer", *files],
+            [find_ssh_keygen(), "-Y", "verify", "-n", NAMESPACE, "-I", signer.principal, *files],
             stdin=line,
             capture_stdout=True,
             capture_stderr=True,
             check=False,
             deliver_cancel=_kill,
-            pass_fds=(allowed, signature),
+            pass_fds=(allowed, signature, revoked),
         )
     if ended.returncode == 0 and ended.stdout.startswith(_ACCEPTED):
-        return
+        return None
     # The first line is the most specific one. It may quote the signature.
     detail = to_text(ended.stderr).strip().partition("\n")[0].strip()[:LOGGED_CHARACTERS_MAX]
+    detail = detail.removeprefix(f"/proc/self/fd/{allowed}:1: ")
     if _REJECTED in ended.stdout:
-        raise Refused(f"the signature is not valid; {SSH_KEYGEN} reports {detail!a}")
+        return detail
     raise CannotVerify(f"{SSH_KEYGEN} -Y verify does not work: it ended with status {ended.returncode} and {detail!a}")
 
 

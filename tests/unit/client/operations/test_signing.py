@@ -349,7 +349,7 @@ def test_the_agent_supplies_its_first_key_or_the_named_one_whatever_its_comment(
     monkeypatch.setenv("SSH_AUTH_SOCK", str(home / "agent"))
     monkeypatch.setattr(subprocess, "run", lambda words, **_: subprocess.CompletedProcess(words, 0, b"\n".join(lines)))
     (home / "key.pub").write_bytes(b"\n " + kind + b" BBBB in the file\n")
-    assert (key_for().public, key_for(home / "key.pub")) == (lines[1], SigningKey(str(home / "key.pub"), lines[2]))
+    assert (key_for().public, key_for(home / "key.pub")[:3]) == (lines[1], (str(home / "key.pub"), lines[2], True))
 
 
 def test_without_an_agent_a_public_key_stands_for_the_private_one_beside_it(keys):
@@ -366,7 +366,6 @@ def test_ssh_keygen_may_still_use_the_agent_if_ssh_add_is_missing(home, monkeypa
     ("name", "why"),
     [
         ("missing", "No such file or directory"),
-        ("two-cert.pub", "is a certificate"),
         (".", "Is a directory"),
         ("/dev/zero", "neither a private nor a public key"),
     ],
@@ -400,14 +399,47 @@ def test_the_status_and_the_errors_of_ssh_add_tell_whether_the_agent_responds(
     assert key_for() == SigningKey(str(home / "id_ed25519"), may_use_agent=responds)
 
 
-def test_a_certificate_in_the_agent_is_not_used(keys, home, ssh_add):
-    (home / "id_ed25519").unlink()
-    with pytest.raises(NoKey, match="has no keys"):
-        key_for()
+def test_a_certificate_is_the_default_only_without_any_plain_key(keys, home, ssh_add):
     ssh_add(keys / "two")
+    assert key_for().public.startswith(b"ssh-ed25519 ")
     ssh_add("-dk", keys / "two.pub")
-    with pytest.raises(NoKey, match="has only certificates"):
-        key_for()
+    assert key_for().name == str(home / "id_ed25519")
+    (home / "id_ed25519").unlink()
+    assert key_for().public.startswith(b"ssh-ed25519-cert")
+
+
+def test_a_key_in_the_agent_is_selected_by_comment_or_fingerprint(keys, home, ssh_add):
+    ssh_add(keys / "one", keys / "two")
+    subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-C", "Ann at work", "-f", home / "work"], check=True)
+    ssh_add(home / "work")
+    _, two, certificate, work = subprocess.check_output(["ssh-add", "-L"]).splitlines()
+    _, fingerprint, comment, _ = subprocess.check_output(["ssh-keygen", "-lf", keys / "two.pub"], text=True).split()
+    assert [key_for(name).public for name in ("Ann at work", fingerprint, fingerprint[7:])] == [work, two, two]
+    for name in ("cert", "me", f"cert:{fingerprint}", keys / "two-cert.pub"):
+        assert key_for(name).public == certificate
+    for name, cause in ((comment, "several keys"), ("Ann", "no key has that name")):
+        with pytest.raises(UnusableKey, match=cause) as raised:
+            key_for(name)
+        assert str(raised.value).endswith(f" Ann at work, cert:{fingerprint} me")
+
+
+def test_the_newest_valid_certificate_in_the_agent_is_selected(keys, home, ssh_add):
+    shutil.copy(keys / "two", home)
+    public = shutil.copy(keys / "two.pub", home)
+    for name, validity in (("old", "-3h:+9h"), ("new", "-2h:+1h"), ("expired", "-1h:-1m")):
+        subprocess.run(["ssh-keygen", "-qs", keys / "one", "-I", name, "-V", validity, public], check=True)
+        ssh_add(home / "two")
+    assert key_for("cert").public == key_for("new").public
+
+
+def test_without_an_agent_a_certificate_must_be_beside_its_key(keys, home):
+    with pytest.raises(UnusableKey, match=r"has no id_\*-cert.pub"):
+        key_for("cert")
+    path = str(shutil.copy(keys / "two-cert.pub", home / "id_two-cert.pub"))
+    with pytest.raises(UnusableKey, match="beside its private key"):
+        key_for(path)
+    shutil.copy(keys / "two", home / "id_two")
+    assert key_for("cert").name == key_for(path).name == path
 
 
 @pytest.mark.parametrize("hangs", [False, True])

@@ -30,7 +30,7 @@ def examine(path, for_service: bool = False) -> SignersCheck:
 @pytest.mark.parametrize("mode", [0o620, 0o602])
 @pytest.mark.parametrize(
     ("uid", "for_service", "words"),
-    [(1001, False, "other users can add"), (1001, True, "will not use it"), (0, False, "will not use it")],
+    [(1001, False, "other users can change"), (1001, True, "will not use it"), (0, False, "will not use it")],
 )
 def test_a_file_that_others_can_change_is_judged_as_its_reader_would(keys, monkeypatch, mode, uid, for_service, words):
     keys.chmod(mode)
@@ -76,3 +76,12 @@ def test_each_file_is_examined_once(keys):
     other.touch(0o600)
     handlers = [Handler((), "x", signers=str(path)) for path in (keys, "", other, keys)]
     assert SignersCheck(handlers, False).warnings == [f"signers {path}: {NO_KEY}" for path in (keys, other)]
+
+
+@pytest.mark.parametrize("name", ["authorized_keys", "authorized_keys2", "authorized_keys.d/root"])
+def test_a_file_of_sshd_gets_a_warning_also_through_a_link(keys, name):
+    path = keys.parent / name
+    path.parent.mkdir(exist_ok=True)
+    keys.rename(path)
+    keys.symlink_to(path)
+    assert all("sshd's restrictions, such as revoked keys" in examine(each).warnings[0] for each in (path, keys))

@@ -16,7 +16,6 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.client.calls import BODY_BYTES_MAX
-from gossipd.client.operations.exec_payload import INPUT_BYTES_MAX
 from gossipd.client.operations.signing_errors import (
     KeygenFailed,
     KeygenMissing,
@@ -29,6 +28,7 @@ from gossipd.ctl.commands.query import command, fold_view
 from gossipd.ctl.commands.query.resume import PAYLOAD_SHOWN_BYTES_MAX
 from gossipd.ctl.commands.query.signing_advice import signing_failure
 from gossipd.ctl.commands.query.stray_input import StrayInput
+from gossipd.model.exec_payload import INPUT_BYTES_MAX
 from tests.support.paths import ROOT
 from tests.support.processes import WAIT_S, wait_until
 from tests.support.screens import assert_screen
@@ -87,7 +87,8 @@ def test_the_option_names_the_key_or_else_the_variable(ctl, cluster, keys, monke
 
 def test_an_unusable_key_is_named_with_its_source(ctl, cluster, monkeypatch):
     monkeypatch.setenv("GOSSIPCTL_KEY", "/missing")
-    error = "gossipctl: cannot sign: {} /missing: No such file or directory\n"
+    error = "gossipctl: cannot sign: {} /missing: No such file or directory, and there is no ssh-agent"
+    error += " (SSH_AUTH_SOCK is not set)\n"
     assert ctl("exec", "--", "true") == (1, "", error.format("GOSSIPCTL_KEY"))
     assert ctl("exec", "--key=/missing", "--", "true") == (1, "", error.format("--key"))
 

@@ -153,7 +153,7 @@ def test_a_query_is_labelled_with_its_caller_and_batch(ctl, daemon, monkeypatch,
     monkeypatch.setattr(Client, "query", labelled)
     monkeypatch.setattr("pwd.getpwuid", {0: SimpleNamespace(pw_name="root")}.__getitem__)
     environment = {"SUDO_USER": sudo_user} if sudo_user else {}
-    monkeypatch.setattr(query_sender, "os", SimpleNamespace(getuid=lambda: uid, environ=environment))
+    monkeypatch.setattr(query_sender, "os", SimpleNamespace(getuid=lambda: uid, environ=environment, urandom=bytes))
     succeed_everywhere(daemon)
     ctl("query", "deploy")
     ctl("query", "--batch=2", "deploy")

@@ -26,7 +26,8 @@ from gossipd.daemon.handlers.dispatch.faults import RECHECK_S
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.signatures import verifier
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused
-from gossipd.daemon.handlers.signatures.verifier import ARMORED_BYTES_MAX, LOGGED_CHARACTERS_MAX, Verifier
+from gossipd.daemon.handlers.signatures.verifier import ARMORED_BYTES_MAX, Verifier
+from gossipd.model.exec_payload import LOGGED_COMMAND_BYTES_MAX
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.handlers.signing import EVAL, a_key, handler_table, ssh_keygen, statement
 from tests.unit.daemon.handlers.support import emit, query, until_exists
@@ -41,7 +42,7 @@ async def test_a_signed_query_runs_once_and_is_logged_with_its_signer(machine, w
     caplog.set_level(logging.INFO)
     key = a_key("alice", key_type)
     machine.signers.write_text(a_key("bob").line + key.line)
-    signature = key.sign(WHO)
+    signature = key.sign(WHO, nonce="ff0123456789abcdef")
     async with machine.daemon(with_service) as daemon:
         assert await daemon.ask(WHO.rstrip(), signature) == RAN  # The signature covers the added newline.
         assert await daemon.refusal(WHO, signature) == "this signature has been used before"
@@ -49,7 +50,7 @@ async def test_a_signed_query_runs_once_and_is_logged_with_its_signer(machine, w
         assert await daemon.refusal(WHO, signature) == "this signature has been used before"
     assert [line for line in caplog.messages if line.startswith("signature accepted")] == [
         f"signature accepted script={EVAL!r} event=query:exec signer='alice' key={key.fingerprint} "
-        f"input_sha256={sha256(WHO).hexdigest()} command='echo $GOSSIPD_SIGNER'"
+        f"input_sha256={sha256(WHO).hexdigest()} id=0123456789abcdef command='echo $GOSSIPD_SIGNER'"
     ]
 
 
@@ -162,7 +163,7 @@ async def test_removing_a_line_or_adding_options_revokes_a_key_without_a_reload(
 
 
 @in_real_time
-async def test_a_certificate_counts_neither_by_its_authority_nor_by_its_key(machine):
+async def test_a_certificate_counts_only_by_an_authority_with_principals(machine):
     authority = a_key("authority")
     holder = a_key("holder")
     ssh_keygen("-s", authority.path, "-I", "holder", "-n", "signer", holder.path + ".pub")
@@ -196,11 +197,12 @@ async def test_neither_the_environment_nor_a_tag_sets_the_signer(machine, with_s
 async def test_only_the_start_of_a_command_is_logged_and_no_other_payload(machine, caplog):
     caplog.set_level(logging.INFO)
     machine.configure(*(handler_table("true", on, signers=machine.signers) for on in ("query:exec", "query:deploy")))
-    payload = b"x" * LOGGED_CHARACTERS_MAX + b"secret\n"
+    shown = "x" * (LOGGED_COMMAND_BYTES_MAX - len("''"))
+    payload = f"{shown}secret\n".encode()
     async with machine.daemon(False) as daemon:
         for name in ("exec", "deploy"):
             assert await daemon.ask(payload, a_key().sign(payload, query=name), name) == (0, "")
-    assert caplog.messages[0].endswith(f" command='{'x' * LOGGED_CHARACTERS_MAX}'")
+    assert caplog.messages[0].endswith(f" command='{shown}' (cut: 6 more bytes)")
     assert caplog.messages[1].endswith(sha256(payload).hexdigest())
 
 

@@ -11,10 +11,11 @@ import pytest
 from gossipd.config import flags
 from gossipd.config.handlers import Handler, parse_handler_spec
 from gossipd.config.loader import load
-from gossipd.daemon.handlers.signatures.signers_file import COMMENT_CHARACTERS_MAX, read_signers, split_field
+from gossipd.daemon.handlers.signatures.signers_file import COMMENT_CHARACTERS_MAX, read_signers
 from gossipd.daemon.settings import check
 from gossipd.daemon.settings.check_signers import IGNORED_LINES_SHOWN_MAX, SignersCheck
 from gossipd.errors import ConfigError
+from gossipd.model.ssh_keys import split_field
 from tests.unit.daemon.handlers.signing import a_key, handler_table, ssh_keygen
 
 
@@ -154,7 +155,7 @@ def test_a_users_own_daemon_may_use_the_users_file_and_only_root_can_check_the_s
     machine.not_roots.add(machine.signers)
     assert warnings_for(machine.signers, for_service=False) == []
     machine.signers.chmod(0o666)
-    assert "other users can add their keys" in warnings_for(machine.signers, for_service=False)[0]
+    assert "other users can change who may sign" in warnings_for(machine.signers, for_service=False)[0]
     monkeypatch.setattr(os, "access", lambda path, mode: path != str(machine.signers))
     result = SignersCheck([Handler((), "x", signers=str(machine.signers))], for_service=True)
     assert result.warnings == [] and "sudo gossipd --check" in result.skipped[0]
@@ -186,7 +187,6 @@ def test_only_a_line_that_has_no_other_key_may_be_a_damaged_copy_of_a_missing_on
     (tmp_path / "keys").write_text(f"restrict {a_key().line}{second_line}")
     file = read_signers(str(tmp_path / "keys"))
     assert file.explain_absence(b64decode(a_key("bob").line.split()[1])).endswith(f"is not in {file.path}{ending}")
-    assert "signed with a certificate" in file.explain_absence(b"\0\0\0\x20ssh-ed25519-cert-v01@openssh.com")
 
 
 def test_of_several_lines_that_do_not_count_the_first_that_applies_is_named(tmp_path):

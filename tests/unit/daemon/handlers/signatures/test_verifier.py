@@ -42,7 +42,7 @@ async def test_what_is_no_ssh_signature_is_refused_before_the_signers_are_read(t
 )
 def test_only_a_verifier_that_trusts_only_root_refuses_the_files_of_another_user(machine, name, reason):
     machine.not_roots.add(machine.directory / name)
-    assert len(Verifier(trusts_only_root=False).verify_setup(str(machine.signers)).signers) == 1
+    assert len(Verifier(trusts_only_root=False).verify_setup(str(machine.signers))[0].signers) == 1
     with pytest.raises(CannotVerify, match=reason):
         Verifier(trusts_only_root=True).verify_setup(str(machine.signers))
 

@@ -7,10 +7,12 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from ast import literal_eval
 
 import pytest
 
-from gossipd.client.operations.exec_payload import INPUT_BYTES_MAX, compose_payload
+from gossipd.model.exec_payload import INPUT_BYTES_MAX, LOGGED_COMMAND_BYTES_MAX, compose_payload, logged_command
+from gossipd.text import to_bytes
 from tests.support.paths import ROOT
 from tests.support.processes import WAIT_S
 
@@ -95,3 +97,22 @@ def test_a_file_that_a_script_writes_next_to_itself_is_kept(run):
     status, output = run("sh -e", b'#!/bin/sh\ncd "$(dirname "$0")"; touch result; pwd')
     assert (status, os.listdir(output.strip())) == (0, [b"result"])
     shutil.rmtree(output.strip())
+
+
+@pytest.mark.parametrize("script", ["cat", "echo 'it' \"'\"\nid", "#!/bin/sh -e\nid", "id &>x", "\udcff é"])
+@pytest.mark.parametrize("data", [None, b"", b"s", b"secret" * 99 + b"ab"], ids=["none", "empty", "short", "long"])
+def test_the_log_has_the_script_as_typed_and_only_the_size_of_its_input(script, data):
+    size = "" if data is None else f"input_bytes={len(data)} "
+    assert logged_command(compose_payload(to_bytes(script), data)) == f"{size}command={script!r}"
+
+
+@pytest.mark.parametrize("place", [b"'a b'", b"exit 127\n", b"\nEND_OF_INPUT\n", b'<"$2/input"\n'])
+def test_a_command_that_is_added_to_a_wrapper_shows_in_the_log(place):
+    assert ";reboot" in logged_command(compose_payload(b"a b", b"data").replace(place, place + b";reboot\n", 1))
+
+
+@pytest.mark.parametrize("unit", [b"x", b"\xff", b"\1", "語".encode()])
+def test_a_long_command_is_cut_with_a_mark_however_it_is_quoted(unit):
+    shown, mark = logged_command(unit * 5000).removeprefix("command=").split(" ", 1)
+    assert LOGGED_COMMAND_BYTES_MAX - 20 < len(to_bytes(shown)) <= LOGGED_COMMAND_BYTES_MAX
+    assert mark == f"(cut: {len(unit) * 5000 - len(to_bytes(literal_eval(shown)))} more bytes)"

@@ -1,0 +1,100 @@
+"""Composes the payload of the query exec from a script and its input, and takes it apart again for the log.
+
+A handler for exec gives its payload to a shell, which ignores a #! line and has no second channel for input. A script
+that needs either is therefore wrapped in POSIX shell code, which works with the handlers and daemons of every version.
+Any other script is sent as it is.
+
+Earlier versions log the first 200 characters of a payload. The wrapper therefore begins with the script, and has more
+than 200 characters of its own before the input. It stores both completely before the script starts, because
+`cat >FILE` would take a part of its input for the whole.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from base64 import encodebytes
+
+from gossipd.model.shell import has_bash_redirection, interpreter_of
+from gossipd.text import to_bytes, to_text
+
+INPUT_BYTES_MAX = 700 << 10  # in base64, this leaves 31 KB of a payload for the script and the signature
+LOGGED_COMMAND_BYTES_MAX = 3000  # after quoting; with the other fields, this fits a log line of 4096 bytes
+
+_SHELLS = ("sh", "ash", "dash", "bash", "ksh", "zsh")
+# $1 is the script, and $2 a private directory. /dev/shm has room even if the disks are full. $3 has the options
+# -e and -u of the handler's shell, which also apply to a shell that is given none of its own.
+_SET_UP = """\
+set -- "$1" "$(mktemp -d /dev/shm/gossipd-exec.XXXXXX 2>/dev/null || mktemp -d)"
+[ -d "$2" ] || exit 127
+case $- in *e*) set -- "$1" "$2" -e; esac
+case $- in *u*) set -- "$1" "$2" "${3--}u"; esac
+trap 'rm -f "$2/script" "$2/input"; rmdir "$2" 2>/dev/null || :' EXIT
+trap 'exit 143' TERM
+printf %s "$1" >"$2/script" && chmod 700 "$2/script" || exit 127
+"""
+_INPUT_START = """base64 -d >"$2/input" <<'END_OF_INPUT' || exit 127\n"""
+_ENCODED_INPUT = re.compile(rf"{re.escape(_INPUT_START)}([A-Za-z0-9+/=\n]*)END_OF_INPUT\n")
+# The script may set a trap of its own or replace the shell, so the directory is removed first.
+_RUN_IN_THIS_SHELL = 'rm -r "$2"; trap - EXIT TERM; eval "set --; $1"'
+_RUN_WITH_BASH_REDIRECTION = f"""\
+if [ -z "$(echo x &>/dev/null)" ]; then {_RUN_IN_THIS_SHELL}
+elif command -v bash >/dev/null; then bash ${{3-}} "$2/script"
+else echo 'not run: this shell would misread &>, and bash is not installed; write >FILE 2>&1'; exit 127
+fi"""
+
+
+def compose_payload(script: bytes, input_data: bytes | None) -> bytes:
+    """Return a payload that runs `script` as it is written, with `input_data` on its standard input."""
+    text = to_text(script)
+    if interpreter := interpreter_of(text):
+        run = _run_with(interpreter)
+    elif has_bash_redirection(text):
+        run = _RUN_WITH_BASH_REDIRECTION
+    elif input_data is not None:
+        run = _RUN_IN_THIS_SHELL
+    else:
+        return script
+    return to_bytes(_wrap(text, run, None if input_data is None else encodebytes(input_data).decode()))
+
+
+def _run_with(interpreter: list[str]) -> str:
+    options = "${3-}" if interpreter[-1].rpartition("/")[2] in _SHELLS else ""
+    return f'{shlex.join(interpreter)} {options} "$2/script"'
+
+
+def _wrap(script: str, run: str, encoded_input: str | None) -> str:
+    start = f"set -- {shlex.quote(script)}\n{_SET_UP}"
+    if encoded_input is None:
+        return f"{start}{run}\n"
+    return f'{start}{_INPUT_START}{encoded_input}END_OF_INPUT\n{{ {run}; }} <"$2/input"\n'
+
+
+def _unwrap(payload: str) -> tuple[str, str | None]:
+    """Return the script and its encoded input. A payload that differs from a wrapper in any way is the script."""
+    start, _, rest = payload.rpartition(f"\n{_SET_UP}")
+    script = start.removeprefix("set -- ")
+    if script.startswith("'"):
+        script = script[1:-1].replace("""'"'"'""", "'")
+    encoded_input = match[1] if (match := _ENCODED_INPUT.match(rest)) else None
+    interpreter = interpreter_of(script[:LOGGED_COMMAND_BYTES_MAX])
+    runs = [_run_with(interpreter)] if interpreter else [_RUN_IN_THIS_SHELL, _RUN_WITH_BASH_REDIRECTION]
+    if any(_wrap(script, run, encoded_input) == payload for run in runs):
+        return script, encoded_input
+    return payload, None
+
+
+def logged_command(payload: bytes) -> str:
+    """Return the log fields for a payload: the size of its input, and its script with a mark if that is cut."""
+    script, encoded_input = _unwrap(to_text(payload))
+    command = to_bytes(script).removesuffix(b"\n")
+    shown = command[:LOGGED_COMMAND_BYTES_MAX]
+    while (excess := len(to_bytes(repr(to_text(shown)))) - LOGGED_COMMAND_BYTES_MAX) > 0:
+        shown = shown[: -max(1, excess // 6)]  # Quoting turns one byte into at most six.
+    fields = f"command={to_text(shown)!r}"
+    if shown != command:
+        fields += f" (cut: {len(command) - len(shown)} more bytes)"
+    if encoded_input is None:
+        return fields
+    digits = len(encoded_input) - encoded_input.count("\n") - encoded_input.count("=")
+    return f"input_bytes={digits * 3 // 4} {fields}"
