@@ -15,12 +15,16 @@ import re
 import shlex
 from base64 import encodebytes
 
+from gossipd.model.handlers import EXEC_QUERY, RUN_ID_DIGITS, is_run_id
 from gossipd.model.shell import has_bash_redirection, interpreter_of
 from gossipd.text import to_bytes, to_text
 
 INPUT_BYTES_MAX = 700 << 10  # in base64, this leaves 31 KB of a payload for the script and the signature
 LOGGED_COMMAND_BYTES_MAX = 3000  # after quoting; with the other fields, this fits a log line of 4096 bytes
 
+_BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "UTF-8", b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}
+_CANCEL_START = b"# gossipctl cancel "
+_CANCEL_END = b"\necho 'cannot cancel: this member has an earlier gossipd, or a handler without signers'; exit 1\n"
 _SHELLS = ("sh", "ash", "dash", "bash", "ksh", "zsh")
 # $1 is the script, and $2 a private directory. /dev/shm has room even if the disks are full. $3 has the options
 # -e and -u of the handler's shell, which also apply to a shell that is given none of its own.
@@ -42,6 +46,41 @@ if [ -z "$(echo x &>/dev/null)" ]; then {_RUN_IN_THIS_SHELL}
 elif command -v bash >/dev/null; then bash ${{3-}} "$2/script"
 else echo 'not run: this shell would misread &>, and bash is not installed; write >FILE 2>&1'; exit 127
 fi"""
+
+
+def find_script_error(script: bytes) -> tuple[str, str] | None:
+    """Return a message, and a command to follow it or "", if the script is empty or a shell would misread it."""
+    for mark, encoding in _BYTE_ORDER_MARKS.items():
+        if script.startswith(mark):
+            return (
+                f"the script begins with a {encoding} byte order mark (BOM), which a shell takes for part of "
+                "the first command; save it as UTF-8 without a BOM",
+                "",
+            )
+    if script.strip() in (b"", b"-"):
+        return "the command is empty", ""
+    if b"\0" in script:
+        return "the script contains a NUL byte, which a shell would drop; send data with --input", ""
+    before, line_ending, _ = (script + b"\n").partition(b"\r\n")
+    if line_ending:
+        line = before.count(b"\n") + 1
+        return (
+            f"line {line} of the script has a Windows line ending (CRLF), whose carriage return a shell takes "
+            "for part of the last word; remove these with:",
+            "tr -d '\\r'",
+        )
+    return None
+
+
+def cancel_payload(run_id: str) -> bytes:
+    """Return the payload that cancels a run. A member that does not recognize it runs it as a script, which fails."""
+    return _CANCEL_START + run_id.encode() + _CANCEL_END
+
+
+def run_to_cancel(query_name: str, payload: bytes) -> str:
+    """Return the ID of the run that a query cancels, or "" if it is not a cancel."""
+    run_id = to_text(payload[len(_CANCEL_START) : len(_CANCEL_START) + RUN_ID_DIGITS])
+    return run_id if query_name == EXEC_QUERY and is_run_id(run_id) and payload == cancel_payload(run_id) else ""
 
 
 def compose_payload(script: bytes, input_data: bytes | None) -> bytes:
@@ -86,6 +125,8 @@ def _unwrap(payload: str) -> tuple[str, str | None]:
 
 def logged_command(payload: bytes) -> str:
     """Return the log fields for a payload: the size of its input, and its script with a mark if that is cut."""
+    if run_id := run_to_cancel(EXEC_QUERY, payload):
+        return f"cancels={run_id}"
     script, encoded_input = _unwrap(to_text(payload))
     command = to_bytes(script).removesuffix(b"\n")
     shown = command[:LOGGED_COMMAND_BYTES_MAX]

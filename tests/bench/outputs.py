@@ -56,7 +56,7 @@ sys.exit(status)
 
 @dataclass(frozen=True)
 class Case:
-    """One run of `gossipctl query`. `view` is a format of `-o`, or "dir" for `--output-dir`."""
+    """One run of `gossipctl query`. `view` is a format of `-o`, "dir" for `--output-dir`, or "follow" for `exec`."""
 
     label: str
     behavior: Behavior
@@ -75,6 +75,7 @@ CASES = {
     "fold": Case("the same with `-o fold`", DIFFERENT, "fold"),
     "json": Case("the same with `-o json`", DIFFERENT, "json"),
     "equal": Case("200 KB of equal output, `-o fold`", Behavior(OUTPUT_BYTES, same_output=True), "fold"),
+    "follow": Case("200 KB of different output in 30 s, `exec --follow`", Behavior(OUTPUT_BYTES, run_s=30), "follow"),
     "names": Case("`--node` with all names", SHORT, names_all=True),
     "batch": Case("`--batch 25%`", SHORT, options=("--batch", "25%")),
     "signed": Case("a signed query", SHORT, is_signed=True),
@@ -123,6 +124,8 @@ def measure(case: Case, members: int) -> list[str]:
 
 def _command(case: Case, names: list[str], directory: Path) -> list[str]:
     """Return the arguments of gossipctl. For a signed query, this makes a key in `directory`."""
+    if case.view == "follow":
+        return ["exec", "--follow", "--exclude=sender", "--key", _make_key(directory), "--", "bench"]
     words = ["query", *case.options]
     words += ["--output-dir", str(directory / "outputs")] if case.view == "dir" else ["-o", case.view]
     if case.names_all:
@@ -173,6 +176,11 @@ def _outputs(view: str, directory: Path) -> Iterable[tuple[str, bytes]]:
     with (directory / "stdout").open() as stdout:
         if view == "dir":
             yield from ((path.stem, path.read_bytes()) for path in (directory / "outputs").iterdir())
+        elif view == "follow":
+            outputs: dict[str, bytearray] = {}
+            for name, _, text in (line.partition(": ") for line in stdout):
+                outputs.setdefault(name, bytearray()).extend(text.encode())
+            yield from ((name, bytes(output)) for name, output in outputs.items())
         elif view == "fold":
             for names, lines in re.findall(r"^(\S+) \(\d+\)\n((?:  .*\n)+)", stdout.read(), re.MULTILINE):
                 output = lines[2:].replace("\n  ", "\n").encode()
@@ -193,6 +201,9 @@ def _describe(case: Case, cluster: ScriptStandIn, whole: int) -> list[str]:
     results = []
     if case.behavior.output_bytes == OUTPUT_BYTES or whole != expected:
         results.append(_target(f"{whole:,} whole, {counts.outputs_served:,} fetched", whole == expected))
+    if case.behavior.run_s:
+        interval_s = case.behavior.run_s * members / max(counts.pieces_served, 1)
+        results.append(_target(f"each polled every {interval_s:.1f} s", counts.pieces_served > members))
     if case.is_signed or case.payload_bytes:
         results.append(f"spread {counts.spread_s:.1f} s, last fetch at {counts.last_body_s:.1f} s")
         results.append(_target(f"{counts.retries:,} retries", not counts.retries and counts.bodies == members))

@@ -35,6 +35,7 @@ from gossipd.core.wire.stream import StreamDecoder, encode_user, seal_stream
 from gossipd.daemon.gossip.exchange import read_message
 from gossipd.daemon.system.limits import raise_file_limit
 from gossipd.errors import WireError
+from gossipd.model.live_output import Piece, decode_piece_request
 from tests.bench.stand_in import IP_PKTINFO, StandIn
 from tests.support.processes import die_with_parent
 
@@ -54,6 +55,7 @@ class Behavior:
     one_source: bool = False  # They all connect from one address, as from behind NAT.
     at_once: bool = False  # They ignore the query's spread.
     read_bytes_per_s: int = 0  # 0 means no limit.
+    run_s: float = 0.0  # The output appears evenly over this time.
 
     def output(self, name: str) -> bytes:
         """Return the output of a member. Unless all are the same, it begins and ends with the member's name."""
@@ -69,6 +71,7 @@ class Counts(ctypes.Structure):
         ("runs", ctypes.c_int),
         ("members_run", ctypes.c_int),
         ("outputs_served", ctypes.c_int),
+        ("pieces_served", ctypes.c_int),
         ("bodies", ctypes.c_int),
         ("retries", ctypes.c_int),
         ("suspicions", ctypes.c_int),
@@ -90,7 +93,7 @@ class ScriptStandIn(StandIn):
         self._references = {name: reference_to(behavior.output(name)) for name in self.names}
         self._broadcasts: set[tuple[int, int]] = set()
         self._answers: dict[tuple[int, int, str], bytes] = {}  # The latest packet, by query and member.
-        self._have_run: set[str] = set()
+        self._started_at: dict[str, float] = {}
         self._first_query_at = 0.0
         self._pings: dict[int, float] = {}  # When each unacknowledged ping was sent.
 
@@ -178,9 +181,13 @@ class ScriptStandIn(StandIn):
         if failure:
             answer(payload=failure.encode(), result=ScriptResult(bodies.NOT_RUN, 0.0), no_answer=True)
             return
-        self._have_run.add(name)
+        self._started_at[name] = time.monotonic()
         self.counts.runs += 1
-        self.counts.members_run = len(self._have_run)
+        self.counts.members_run = len(self._started_at)
+        if self._behavior.run_s:
+            answer(flags=serf.ACK_FLAG, running=True)
+            with trio.move_on_after(self._behavior.run_s):
+                await self._report_running(query, name)
         tail = self._behavior.output(name)[-TAIL_BYTES:]
         left_out = self._behavior.output_bytes - len(tail)
         result = ScriptResult(0, 0.01, left_out=left_out, reference=self._references[name] if left_out else b"")
@@ -204,12 +211,22 @@ class ScriptStandIn(StandIn):
             request = await read_message(stream, StreamDecoder(self._envelope, dialled=False))
             reply = self._push_pull
             if is_fetch(request):
-                self.counts.outputs_served += 1
-                output = self._behavior.output(self._names[stream.socket.getsockname()[0]])
+                output = self._fetched(self._names[stream.socket.getsockname()[0]], request.payload.removeprefix(FETCH))
                 reply = seal_stream(self._envelope, encode_user(output), dialled=False)
             await stream.send_all(reply)
         except (trio.BrokenResourceError, WireError):
             pass
+
+    def _fetched(self, name: str, reference: bytes) -> bytes:
+        """Return a member's whole output, or the requested piece of what it has written so far."""
+        output = self._behavior.output(name)
+        if wanted := decode_piece_request(reference):
+            self.counts.pieces_served += 1
+            now = time.monotonic()
+            written = int(len(output) * (now - self._started_at.get(name, now)) / self._behavior.run_s)
+            return Piece(wanted.offset, output[wanted.offset : written][: wanted.size]).encode()
+        self.counts.outputs_served += 1
+        return output
 
     async def _fetch_body(self, query: serf.QueryMessage, name: str) -> str:
         """Fetch a body with the deadlines and retries of bodies.py. Return "", or the reason for giving up."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import secrets
 import shlex
 import time
@@ -16,7 +17,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.packages.conftest import invocation
-from tests.packages.fleet import NAMES, USER, Fleet, recipe
+from tests.packages.fleet import AGENT, NAMES, USER, Fleet, commands_under, recipe
 from tests.packages.test_services import no_request_fails
 from tests.packages.website import WITHIN_S
 from tests.support.booted import Booted, Machine
@@ -69,12 +70,48 @@ def send(machine: Machine, script: bytes, signature: bytes) -> tuple[int | None,
 
 
 def test_the_page_shows_the_real_output(fleet):
-    for section in ("Choose the members", "Scripts and input", "Read the output"):
+    for section in ("Choose the members", "Scripts and input", "Copy a file", "Read the output"):
         fleet.follow(section)
     assert fleet.type("cat packages/web2.out") == (0, fleet.site.web2.run("dpkg -l"))
     log = fleet.site.web2.run("journalctl -u gossipd-handlers --grep 'signature accepted'")
     assert "cat >notice" in log and "Maintenance" not in log and b64encode(b"Maintenance ").decode() not in log
     assert f"signer='{USER}@laptop'" in log and "dpkg -l" in log
+
+
+def test_a_command_is_followed_and_cancelled_as_on_the_page_even_after_a_restart_of_the_daemon(fleet):
+    (_, start, started), (_, cancel, cancelled) = commands_under("Watch and cancel")
+    status, output = fleet.type(start)
+    ids = cancel.split()[-1], re.findall(r"\b[0-9a-f]{16}\b", output)[0]
+    assert (status, sorted(output.splitlines())) == (4, sorted(started.replace(*ids).splitlines()))
+    fleet.site.web1.run("systemctl restart gossipd; gossipctl status --wait 1m --members 4")
+    wait_until(lambda: not fleet.out_of_use(), "web1 is back", WITHIN_S)
+    assert fleet.type(cancel.replace(*ids)) == (0, cancelled)
+    assert "sleep 600" not in fleet.site.web1.output("systemctl status -n0 gossipd-handlers")
+    logged = f"label='{USER}' id={ids[1]} command='echo started; sleep 600'"
+    assert logged in fleet.site.lb.run("journalctl -u gossipd --grep 'signed name='")
+
+
+def test_a_copy_keeps_the_owner_and_follows_a_users_link_only_to_that_users_file(fleet):
+    lb = fleet.site.lb
+    lb.run("echo old >/root/kept")
+    lb.run("cd; echo new >new; install -m 640 /dev/null own; ln -s own good; ln -s /root/kept bad", USER)
+    assert [fleet.type(f"gossipctl copy --node lb new ~/{name}")[0] for name in ("good", "bad")] == [0, 4]
+    assert lb.run(f"cd ~{USER}; cat own /root/kept; stat -c '%U:%G %a' own") == f"new\nold\n{USER}:{USER} 640\n"
+
+
+def test_a_refusal_lists_the_forwarded_agents_keys_and_a_certificate_works_until_it_is_revoked(fleet):
+    keygen = "ssh-keygen -qt ed25519 -N ''"
+    fleet.laptop.run(f"cd; {keygen} -f ca; {keygen} -C work -f work; ssh-keygen -qs ca -I me -n admins work.pub", USER)
+    fleet.laptop.run(f"SSH_AUTH_SOCK={AGENT} ssh-add -q ~/work", USER)
+    authority = shlex.quote(fleet.laptop.run("cat ~/ca.pub", USER))
+    fleet.site.web2.run(f"echo admins cert-authority {authority} >>/etc/gossipd/signers")
+    status, output = fleet.type("gossipctl exec --node web2 --key work -- true")
+    keys = {name: key for key, name in re.findall(r"^  --key (\S+) (.*)", output, re.MULTILINE)}
+    assert (status, list(keys)) == (4, [f"{USER}@laptop", "work (used)", "me"])
+    commands = [f"gossipctl exec --node web2 --key {key} -- true" for key in keys.values()]
+    assert [fleet.type(command)[0] for command in commands] == [0, 4, 0]
+    fleet.site.web2.run(f"echo {authority} >/etc/gossipd/signers.revoked")
+    assert [fleet.type(command)[0] for command in commands] == [0, 4, 4]
 
 
 def test_plain_sudo_hides_the_agent_and_the_error_says_what_to_do(fleet):

@@ -34,7 +34,7 @@ NEVER_AFTERWARDS = (
 )
 # The same, unless the query is of this kind.
 ONLY_ROLLING = (f"{QUERY}.command:run_query", f"{QUERY}.json_views:_not_back_record")
-ONLY_SIGNED = (f"{QUERY}.command:_signing_failure", f"{QUERY}.command:_explain_refusals")
+ONLY_SIGNED = (f"{QUERY}.command:_signing_failure", f"{QUERY}.command:_explain_")
 ONLY_ROLLING_OR_SIGNED = (f"{QUERY}.reporter:report",)
 
 SCRIPT = f"""
@@ -48,7 +48,7 @@ print(*sys.modules)
 """
 
 
-@pytest.mark.parametrize("view", ["views", "fold_view", "json_views", "directory_view", "member_lines"])
+@pytest.mark.parametrize("view", ["views", "fold_view", "json_views", "directory_view", "member_lines", "follow_view"])
 @pytest.mark.parametrize(
     ("kind", "operations", "unused"),
     [

@@ -16,6 +16,7 @@ MODULES = (
     "gossipd.client.blocking",
     "gossipd.client.trio",
     "gossipd.trioclient",
+    "gossipd.client.commands",
     "gossipd.core.node",
     "gossipd.core.swim.config",
     "gossipd.core.serf.config",

@@ -111,7 +111,7 @@ class Fetcher:
         if self._dispatcher_ended is None:
             ended = Event()
             with _signals_blocked():  # after Ctrl-C, `finish` must know whether there is a dispatcher
-                if _start_thread(lambda: self._run_dispatcher(ended)):
+                if start_thread(lambda: self._run_dispatcher(ended)):
                     self._dispatcher_ended = ended
 
     def finish(self, interrupted: bool) -> KeyboardInterrupt | None:
@@ -194,7 +194,7 @@ class Fetcher:
 
     def _start_call(self, call: _Call) -> None:
         self._calls.append(call)
-        if not _start_thread(lambda: self._run_call(call)):
+        if not start_thread(lambda: self._run_call(call)):
             self._run_call(call)
 
     def _choose_items(self) -> list[tuple[_Wanted, Arrival]]:
@@ -329,7 +329,7 @@ class Fetcher:
             sleep(pause_s)
 
 
-def _start_thread(function: Callable[[], None]) -> bool:
+def start_thread(function: Callable[[], None]) -> bool:
     """Run `function` in a thread that leaves all signals to the main thread. Return False if there can be no thread."""
     try:
         with _signals_blocked():

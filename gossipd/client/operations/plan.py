@@ -5,6 +5,18 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import NamedTuple
 
+BATCH_MAX = 65536
+
+
+def parse_batch(text: str) -> tuple[int, bool]:
+    """Return the `batch_size` and `is_percentage` of a plan. Raises ValueError."""
+    is_percentage = text.endswith("%")
+    number = text.removesuffix("%")
+    maximum = 100 if is_percentage else BATCH_MAX
+    if not (number.isascii() and number.isdigit() and len(number) < 9 and 0 < int(number) <= maximum):
+        raise ValueError(f"{text!r} is not a number of members like 2, or a percentage like 25%")
+    return int(number), is_percentage
+
 
 class Plan(NamedTuple):
     """How a rolling run proceeds. With `pause_s` or `wait_s`, even if it is 0, the run is paced."""

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
     from gossipd.client.calls import T
 
+KEY_VARIABLE = "GOSSIPCTL_KEY"  # it selects the key if the caller does not
+
 # The exceptions that can end a query early without discarding the results so far.
 Interruption = KeyboardInterrupt | ClientError
 
@@ -72,7 +74,7 @@ class QuerySender:
 
     def __init__(self, connect: Callable[[], Client], request: Request, receiver: Receiver) -> None:
         """Connect to the daemon. Raises ClientError. `connect` is called for each connection, also by other threads."""
-        self._connect = connect
+        self.connect = connect
         self._receiver = receiver
         self._started = monotonic()
         self._fetcher: Fetcher | None = None  # created when the first long output is announced
@@ -152,7 +154,7 @@ class QuerySender:
             return call(client)
 
         self.client.close()
-        reconnected = reconnect(self._connect, within_s, prepare)
+        reconnected = reconnect(self.connect, within_s, prepare)
         if reconnected is None:
             return None
         self.client, result = reconnected
@@ -202,7 +204,7 @@ class QuerySender:
             self._fetcher.add(arrival)
 
     def _create_fetcher(self) -> Fetcher:
-        return Fetcher(self._connect, lambda: self._restarted_at, self._receiver, self._deliver)
+        return Fetcher(self.connect, lambda: self._restarted_at, self._receiver, self._deliver)
 
     def _deliver(self, arrival: Arrival) -> None:
         """Pass an arrival to the receiver. Once there is a fetcher, its thread calls this."""

@@ -20,8 +20,10 @@ Values = dict[str, str | bool | list[str]]
 TIMEOUT_MIN_S = 0.001  # a time limit of 0 would mean that there is none
 DURATION_MAX_S = 1e9  # about 31 years; longer durations overflow the system's timers
 
+# These commands send the signed query exec.
+EXEC_COMMANDS = ("exec", "copy", "cancel")
 # Commands that do harm if they select the wrong members. Their filters are checked more strictly.
-STRICT_FILTER_COMMANDS = ("query", "exec", "render")
+STRICT_FILTER_COMMANDS = ("query", "render", *EXEC_COMMANDS)
 
 # Commands whose arguments are arbitrary text, and are therefore not checked for mangled options.
 FREE_TEXT_COMMANDS = ("accept", "respond", "tags")
@@ -157,7 +159,7 @@ class Arguments:
                 self.validate_filter("--tag", key, expression)
             if not expression and self.name in STRICT_FILTER_COMMANDS:
                 empty = f"option --tag: the value of {key} is empty; for members without this tag: --tag '{key}=^$'"
-                if self.name in ("render", "exec") or self.text("batch"):
+                if self.name in ("render", *EXEC_COMMANDS) or self.text("batch"):
                     raise UsageError(empty)
                 self.warn(empty)  # not an error, because scripts select the members without the tag this way
             if tags.setdefault(key, expression) != expression:

@@ -21,7 +21,7 @@ GROUPS = {
     "See the cluster": ("status", "members", "services", "web", "events", "metrics"),
     "Investigate": ("info", "monitor", "reachability", "rtt", "discover"),
     "Add and remove machines": ("invite", "accept", "join", "leave", "forget", "force-leave"),
-    "Run commands on members": ("exec", "query", "event", "respond"),
+    "Run commands on members": ("exec", "cancel", "copy", "query", "event", "respond"),
     "Manage this machine": ("drain", "undrain", "tags", "reload", "render"),
     "Manage encryption keys": ("keys", "keygen"),
     "Set up": ("migrate", "completion"),
@@ -355,10 +355,12 @@ TEXTS = {
             "interpreter and its options. The command gets no input without --input, and data that is redirected "
             "or piped to exec is then refused.\nThe command is sent as the "
             "query exec, signed by ssh-keygen. It runs only on members that have a handler for query:exec whose "
-            "signers file lists your key: copy /usr/share/gossipd/examples/exec.toml to /etc/gossipd there, and "
+            "signers file lists your key: copy /usr/share/gossipd/examples/exec.toml to /etc/gossipd there, add "
+            "your public key to /etc/gossipd/signers, and "
             "reload. Under sudo, keep your agent with `sudo --preserve-env=SSH_AUTH_SOCK`. Members with the same "
-            "output and result are shown together at the end. Ctrl-C stops only gossipctl, not the commands that "
-            f"have started.\n{_SELECTION} A --tag that could not exclude any member is refused.\n{_ROLLING_RUNS}\n"
+            "output and result are shown together at the end. Ctrl-C and --timeout stop only gossipctl, which then "
+            "prints how to cancel the command."
+            f"\n{_SELECTION} A --tag that could not exclude any member is refused.\n{_ROLLING_RUNS}\n"
             "Exit status 0: the command has run and succeeded on every selected live "
             "member. Exit status 1: it could not be signed, or a file could not be written. "
             "Exit status 3: no live member matches, or none has the handler. "
@@ -371,6 +373,7 @@ TEXTS = {
             ("gossipctl exec --node 'web[1-3],db1' -- 'dpkg -l | wc -l'", "run a pipeline on four members"),
             ("gossipctl exec --service web --exclude web2 --dry-run -- uptime", "see where a command would run"),
             ("gossipctl exec --node 'app-*' --input motd -- 'cat >/etc/motd'", "give a command its input"),
+            ("gossipctl exec --follow -- apt-get update", "watch a long command"),
             ("gossipctl exec --output-dir reports - <report.sh", "run a script, and save each member's output"),
             (
                 "gossipctl exec --tag role=web --batch 1 --wait 2m -- systemctl restart nginx",
@@ -381,6 +384,28 @@ TEXTS = {
                 "reboot one at a time, with the script in /usr/share/doc/gossipd/commands.md",
             ),
         ),
+    ),
+    "cancel": CommandText(
+        description=(
+            "After Ctrl-C or --timeout, exec prints this command with its ID. The journals of the sender and of each "
+            "member have the ID too. A cancel is signed like the command, and any signer of the command's handler may "
+            "send it. The command's process group receives SIGTERM, and SIGKILL within 2 seconds. The command then "
+            "counts as failed, so a rolling run stops.\n"
+            "Exit status 0: the command has ended on every selected live member. Exit status 3: it was not running on "
+            "any of them. Exit status 4: it may still be running, for example on a member with an earlier gossipd."
+        ),
+        examples=(("gossipctl cancel --node web2 5f0c9a7be2d41c68", "end a command on one member"),),
+    ),
+    "copy": CommandText(
+        description=(
+            "Each member replaces DEST atomically, through its handler for exec. DEST begins with / or '~/'. If it is "
+            "a directory, the file keeps its name, and if it is a symbolic link, the target is replaced. An existing "
+            "file keeps its owner and mode. A new one belongs to the handler's user, and gets the mode of FILE, but "
+            "at most 755.\nFILE may have up to 700 KiB. Every member can read what is sent, so a file that is not "
+            "readable by all or contains a private key is refused. The selection of members, batches and exit "
+            "statuses are those of exec."
+        ),
+        examples=(("gossipctl copy --exclude lb motd /etc/motd", "replace a file on all members but one"),),
     ),
     "respond": CommandText(
         description=(

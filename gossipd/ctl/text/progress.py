@@ -8,7 +8,7 @@ import sys
 from time import monotonic
 
 from gossipd.cpython import allocate_lock, signal
-from gossipd.ctl.text.output import Exit
+from gossipd.ctl.text.output import Exit, warn
 from gossipd.ctl.text.stdout import raise_on_lost_output
 from gossipd.ctl.text.terminal import COLUMNS_DEFAULT
 from gossipd.text import display_width
@@ -68,6 +68,12 @@ class Progress:
             for piece in pieces:
                 sys.stdout.write(piece)
             sys.stdout.flush()
+
+    def warn(self, text: str) -> None:
+        """Write a warning in the same way."""
+        with self._printing:
+            self.hide()
+            warn(text)
 
     def _show(self, signal_number: int, frame: object) -> None:
         """Redraw the progress message. This is the SIGALRM handler."""

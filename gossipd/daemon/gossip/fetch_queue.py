@@ -10,19 +10,23 @@ As in admission.py, one host gets at most half of the turns and of the places, s
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 
 import trio
 
 from gossipd.core.addresses import Address
-from gossipd.core.serf.blobs.blobs import requested_bytes
+from gossipd.core.serf.blobs.blobs import FETCH, requested_bytes
 from gossipd.core.wire.messages import User
 from gossipd.daemon.engine import Engine
+from gossipd.model.live_output import Piece, PieceRequest, decode_piece_request
 
 SERVED_BYTES_MAX = 16 << 20  # The replies that are being written have this size together.
 REPLY_BYTES_MIN = 64 << 10  # A shorter reply counts as this much, so at most 256 are written at once.
 FETCHES_MAX = 2048  # So many streams may wait or be served. Any more are closed.
+
+ReadOutput = Callable[[PieceRequest], Awaitable[Piece | None]]
+"""`Dispatcher.read_output`."""
 
 
 class _Room:
@@ -51,7 +55,8 @@ class _Room:
 class FetchQueue:
     """Answers requests for blobs in the order of their arrival."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, read_output: ReadOutput) -> None:
+        self._read_output = read_output
         self._engine = engine
         self._room = _Room(SERVED_BYTES_MAX)
         self._streams: Counter[str] = Counter()  # This counts the streams of each host that wait or are served.
@@ -77,6 +82,12 @@ class FetchQueue:
     async def _write_reply(self, request: User, stream: trio.abc.SendStream, source: Address) -> None:
         engine = self._engine
         with trio.move_on_after(engine.node.config.swim.tcp_timeout_s) as scope, suppress(trio.BrokenResourceError):
-            await stream.send_all(engine.receive_stream(request, source))
+            await stream.send_all(await self._reply_to(request, source))
         if scope.cancelled_caught:
             engine.reject("stream too slow", source)
+
+    async def _reply_to(self, request: User, source: Address) -> bytes:
+        if wanted := decode_piece_request(request.payload.removeprefix(FETCH)):
+            piece = await self._read_output(wanted)
+            return self._engine.node.fetch_reply(None if piece is None else piece.encode())
+        return self._engine.receive_stream(request, source)

@@ -21,6 +21,7 @@ from gossipd.core.serf.snapshot import RestoredState
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.protocol_loops import run_gossiper, run_prober
 from gossipd.daemon.gossip.transport import run_transport
+from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.tasks import Tasks
 from tests.support.fakenode import a_swim_config
@@ -66,7 +67,7 @@ class Daemon:
                 )
                 self.joiner = self.backend.joiner
                 self.engine.start()
-                await nursery.start(run_transport, self.engine, self.port)
+                await nursery.start(run_transport, self.engine, self.port, LocalLauncher().read_output)
                 for subsystem in (run_prober, run_gossiper):
                     await nursery.start(subsystem, self.engine, partial(self.network.connect, source=self.address))
                 nursery.start_soon(self.backend.seeds.run)

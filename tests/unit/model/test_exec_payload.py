@@ -8,10 +8,18 @@ import subprocess
 import sys
 import tomllib
 from ast import literal_eval
+from hashlib import sha256
 
 import pytest
 
-from gossipd.model.exec_payload import INPUT_BYTES_MAX, LOGGED_COMMAND_BYTES_MAX, compose_payload, logged_command
+from gossipd.model.exec_payload import (
+    INPUT_BYTES_MAX,
+    LOGGED_COMMAND_BYTES_MAX,
+    cancel_payload,
+    compose_payload,
+    logged_command,
+)
+from gossipd.model.live_output import Piece, PieceRequest
 from gossipd.text import to_bytes
 from tests.support.paths import ROOT
 from tests.support.processes import WAIT_S
@@ -116,3 +124,10 @@ def test_a_long_command_is_cut_with_a_mark_however_it_is_quoted(unit):
     shown, mark = logged_command(unit * 5000).removeprefix("command=").split(" ", 1)
     assert LOGGED_COMMAND_BYTES_MAX - 20 < len(to_bytes(shown)) <= LOGGED_COMMAND_BYTES_MAX
     assert mark == f"(cut: {len(unit) * 5000 - len(to_bytes(literal_eval(shown)))} more bytes)"
+
+
+def test_the_bytes_that_other_versions_must_recognize_do_not_change():
+    payloads = [compose_payload(script, b"x") for script in (b"id", b"#!/bin/sh", b"id &>x")]
+    assert sha256(b"".join([*payloads, cancel_payload("ab" * 8)])).hexdigest()[:16] == "38d4e17eee91a570"
+    assert PieceRequest("ab" * 8, 1, 2).encode() == b"\0\0\0\2running command\0" + b"\xab" * 8 + bytes(7) + b"\1"
+    assert Piece(1, b"x").encode() == bytes(7) + b"\1x"

@@ -4,6 +4,8 @@ A node keeps such a *blob* in memory for a while, and sends a reference to it (s
 the blob over TCP when it is ready for it, so no node receives data that it has not asked for. The request is a user
 message with the byte FETCH and the reference. The reply is a user message with the blob, or an error message. Only
 nodes that have sent a reference are asked, so Serf's agents and earlier versions of gossipd never see such a request.
+
+The output of a running command is fetched in the same way (model/live_output.py), but the daemon supplies it.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Err, Message, User
 from gossipd.core.wire.stream import encode_user
+from gossipd.model.live_output import CANNOT_FOLLOW, decode_piece_request
 
 FETCH = b"\x40"
 """The type byte of a request, far from those of Serf's messages."""
@@ -66,6 +69,10 @@ def requested_bytes(request: User) -> int:
     return referenced_bytes(request.payload[1:])
 
 
+def encode_fetch_reply(blob: bytes | None) -> bytes:
+    return encode(Err(NOT_KEPT)) if blob is None else encode_user(blob)
+
+
 class Blobs:
     """Keeps and serves this node's blobs, and fetches those of other members."""
 
@@ -97,8 +104,7 @@ class Blobs:
 
     def reply_to(self, request: User) -> bytes:
         """Return the encoded reply to a request for a blob."""
-        blob = self._kept.get(request.payload.removeprefix(FETCH))
-        return encode(Err(NOT_KEPT)) if blob is None else encode_user(blob)
+        return encode_fetch_reply(self._kept.get(request.payload.removeprefix(FETCH)))
 
     def fetch(
         self, name: str, reference: bytes, deadline: float, on_fetched: OnFetched, now: float, out: list[Effect]
@@ -130,11 +136,12 @@ def _verified(
     reference: bytes, reply: Message | None, failure: ExchangeFailure | None, port: str
 ) -> bytes | FetchFailure:
     """Return the blob in `reply` if it matches `reference`, and otherwise what went wrong at `port`."""
-    if isinstance(reply, User) and reference_to(reply.payload) == reference:
+    is_piece = decode_piece_request(reference) is not None
+    if isinstance(reply, User) and (is_piece or reference_to(reply.payload) == reference):
         return reply.payload
     if isinstance(reply, Err):
         if reply.error == NOT_KEPT:
-            return FetchFailure(GONE, is_final=True)
+            return FetchFailure(CANNOT_FOLLOW if is_piece else GONE, is_final=True)
         failure = ExchangeFailure.remote_error(reply.error)
     if failure is None:
         return FetchFailure("the data that arrived does not match its checksum")

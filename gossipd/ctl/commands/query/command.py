@@ -22,7 +22,7 @@ from gossipd.ctl.commands.query.selection import select_targets
 from gossipd.ctl.commands.query.views import TextView, View, clause
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.names import names_in_sentence
-from gossipd.ctl.text.output import CommandFailed, Exit, warn
+from gossipd.ctl.text.output import CommandFailed, Exit, warn, warn_verbatim
 from gossipd.ctl.text.progress import Progress
 
 SIGNAL_COPY_S = 0.1  # a signal that follows another within this time is not a second Ctrl-C
@@ -38,7 +38,7 @@ def run(arguments: Arguments) -> int:
 def run_query(
     arguments: Arguments, options: QueryOptions, name: str, payload: bytes | None, typed_payload: bytes | None
 ) -> int:
-    """Do the work of `run`, for `exec` as well. The command that resumes a run repeats `typed_payload`."""
+    """Do the work of `run`, for the other commands too. The command that resumes a run repeats `typed_payload`."""
     preload(is_rolling=options.plan is not None, is_signed=options.is_signed)
     request = options.request(name, payload)
     if arguments.flag("dry_run"):
@@ -50,13 +50,16 @@ def run_query(
         with reporter.progress:
             targets = select_targets(arguments, options, sender.client)
             view.expect(targets)
+            view.start(sender)
             reporter.watch(sender, targets)
             summary = _send(arguments, options, sender, targets, reporter)
     view.finish(summary, sender.elapsed_ms())
     view.explain_incomplete_outputs()
-    _explain_members_that_ran_nothing(options, summary)
     _explain_refusals(sender, summary)
-    _explain_missing_results(options, summary, sender.has_timed_out)
+    if options.is_cancel:
+        return _explain_cancel(summary)
+    _explain_members_that_ran_nothing(options, summary)
+    _explain_missing_results(arguments, options, summary, sender, targets.member_names)
     if isinstance(summary.interruption, SigningError):
         failure = _signing_failure(summary.interruption, options)
         warn(failure.text, failure.command)
@@ -80,6 +83,10 @@ def _dry_run(arguments: Arguments, options: QueryOptions, request: Request) -> i
 def _choose_view(arguments: Arguments, options: QueryOptions, name: str, progress: Progress) -> View:
     """Return the view that the options select. Only its own module is imported, which keeps the start fast."""
     output_format = arguments.text("output") or (FOLD if options.is_exec else "")
+    if arguments.flag("follow"):
+        from gossipd.ctl.commands.query.follow_view import FollowView
+
+        return FollowView(progress)
     if directory := arguments.text("output_dir"):
         from gossipd.ctl.commands.query.directory_view import DirectoryView
 
@@ -162,18 +169,42 @@ def _explain_refusals(sender: QuerySender, summary: QuerySummary) -> None:
         list_keys(summary.signing_key)
 
 
-def _explain_missing_results(options: QueryOptions, summary: QuerySummary, has_timed_out: bool) -> None:
+def _explain_missing_results(
+    arguments: Arguments, options: QueryOptions, summary: QuerySummary, sender: QuerySender, member_names: set[str]
+) -> None:
     """Say where the script is still running, because Ctrl-C and --timeout look as if they had cancelled it."""
     clauses = []
+    unsure = summary.unknown + (summary.no_ack or [])
     if summary.no_result:
         clauses.append(f"is still running on {names_in_sentence(summary.no_result)}")
-    if (summary.interruption or options.is_signed) and (unsure := summary.unknown + (summary.no_ack or [])):
+    if (summary.interruption or options.is_signed) and unsure:
         clauses.append(f"may still be running on {names_in_sentence(unsure)}")
-    if clauses and (summary.interruption or has_timed_out):
+    if clauses and (summary.interruption or sender.has_timed_out):
         what = "command" if options.is_exec else "script"
         warn(f"not cancelled: gossipctl has only stopped waiting, and the {what} {', and '.join(clauses)}")
+        if options.is_exec:
+            from gossipd.ctl.commands.query.resume import cancel_command
+
+            warn_verbatim(
+                "To cancel:", cancel_command(arguments, sender.request.run_id, summary.no_result + unsure, member_names)
+            )
     elif options.is_signed and summary.unknown:
         warn(f"{names_in_sentence(summary.unknown)} reported no result, so the script may or may not have run there")
+
+
+def _explain_cancel(summary: QuerySummary) -> int:
+    """Say where a cancel has ended nothing, and return its exit status. Such a member sends no output."""
+    if isinstance(summary.interruption, Exception):
+        warn(str(summary.interruption))
+    if doubtful := summary.failed + summary.no_result + summary.unknown + (summary.no_ack or []) + summary.missed:
+        warn(f"not cancelled: the command may still be running on {names_in_sentence(doubtful)}")
+        return Exit.INTERRUPTED if isinstance(summary.interruption, KeyboardInterrupt) else Exit.PARTIAL
+    if not summary.answered:
+        warn("nothing to cancel: no selected live member is running a command with this ID")
+        return Exit.NO_MATCH
+    if summary.done:
+        warn(f"note: the command was not running on {names_in_sentence(summary.done)}")
+    return Exit.OK
 
 
 def _exit_status(options: QueryOptions, summary: QuerySummary, filter_error: str) -> int:

@@ -13,12 +13,11 @@ from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.stray_input import StrayInput, find_stray_input, has_piped_data
 from gossipd.ctl.text.output import warn
 from gossipd.ctl.text.progress import Progress
-from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload
+from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, find_script_error
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.shell import REDIRECTION_WARNING, is_script_misread
 from gossipd.text import printable, to_text
 
-BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "UTF-8", b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}
 INPUT_ADVICE = "add --input - to pass it on, or </dev/null if it is not meant for the command"
 
 
@@ -28,7 +27,9 @@ def run(arguments: Arguments) -> int:
     if arguments.text("input") in ("/dev/stdin", "/dev/fd/0"):
         arguments.values["input"] = "-"
     script = _read_script(arguments)
-    _validate_script(script)
+    if error := find_script_error(script):
+        text, remedy = error
+        raise UsageError(f"exec: {text}", remedy)
     payload = compose_payload(script, _read_input(arguments))
     if len(payload) > BODY_BYTES_MAX:
         raise UsageError(
@@ -84,25 +85,3 @@ def _read_script(arguments: Arguments) -> bytes:
         warn("reading the script from the terminal; end it with Ctrl-D")
     arguments.words = [" ".join(words)]
     return read_payload(arguments, 0) or b""
-
-
-def _validate_script(script: bytes) -> None:
-    """Raise UsageError if the script is empty, or if a shell would run something other than what its author sees."""
-    for mark, encoding in BYTE_ORDER_MARKS.items():
-        if script.startswith(mark):
-            raise UsageError(
-                f"exec: the script begins with a {encoding} byte order mark (BOM), which a shell takes for part of "
-                "the first command; save it as UTF-8 without a BOM"
-            )
-    if script.strip() in (b"", b"-"):
-        raise UsageError("exec: the command is empty")
-    if b"\0" in script:
-        raise UsageError("exec: the script contains a NUL byte, which a shell would drop; send data with --input")
-    before, line_ending, _ = (script + b"\n").partition(b"\r\n")
-    if line_ending:
-        line = before.count(b"\n") + 1
-        raise UsageError(
-            f"exec: line {line} of the script has a Windows line ending (CRLF), whose carriage return a shell takes "
-            "for part of the last word; remove these with:",
-            "tr -d '\\r'",
-        )

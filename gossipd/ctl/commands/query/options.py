@@ -1,19 +1,18 @@
-"""Turns the options of `gossipctl query` and `exec` into values, before anything is read, signed or sent."""
+"""Turns the options of `gossipctl query`, `exec` and the like into values, before anything is read, signed or sent."""
 
 from __future__ import annotations
 
 import os
 
-from gossipd.client.operations.query_sender import Request
-from gossipd.ctl.cli.arguments import Arguments, UsageError
+from gossipd.client.operations.query_sender import KEY_VARIABLE, Request
+from gossipd.ctl.cli.arguments import EXEC_COMMANDS, Arguments, UsageError
+from gossipd.ctl.cli.spec_types import TEXT
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # it is slow to import, and most queries are not sent in batches
     from gossipd.client.operations.plan import Plan
 
-BATCH_MAX = 65536  # the upper limit of --batch N
 RELAY_FACTOR_MAX = 255  # the protocol stores it in one byte
-KEY_VARIABLE = "GOSSIPCTL_KEY"
 
 
 class QueryOptions:
@@ -24,7 +23,8 @@ class QueryOptions:
     """
 
     def __init__(self, arguments: Arguments) -> None:
-        self.is_exec = arguments.name == "exec"
+        self.is_exec = arguments.name in EXEC_COMMANDS
+        self.is_cancel = arguments.name == "cancel"
         self.is_signed = self.is_exec or arguments.flag("sign") or bool(arguments.text("key"))
         # A command has not run on a member without a handler, so exec must not report success for it.
         self.requires_handler = self.is_exec or arguments.flag("require_handler")
@@ -41,6 +41,10 @@ class QueryOptions:
                     raise UsageError(f"--{key.replace('_', '-')} and --no-ack cannot be combined")
         if arguments.text("output_dir") and arguments.text("output"):
             raise UsageError("--output-dir and --output cannot be combined")
+        if arguments.flag("follow") and (arguments.text("output_dir") or arguments.text("output") not in ("", TEXT)):
+            raise UsageError(
+                "--follow prints lines of text, and cannot be combined with --output-dir or another format"
+            )
 
     @property
     def changes_members(self) -> bool:
@@ -85,14 +89,12 @@ def _read_plan(arguments: Arguments, requires_handler: bool) -> Plan | None:
         raise UsageError("option --keep-order needs --batch, and --node with the names in their order")
     if not batch:
         return None
-    from gossipd.client.operations.plan import Plan
+    from gossipd.client.operations.plan import Plan, parse_batch
 
-    is_percentage = batch.endswith("%")
-    number = batch.removesuffix("%")
-    maximum = 100 if is_percentage else BATCH_MAX
-    if not (number.isascii() and number.isdigit() and len(number) < 9 and 0 < int(number) <= maximum):
-        raise UsageError(f"option --batch: {batch!r} is not a number of members like 2, or a percentage like 25%")
-    return Plan(int(number), is_percentage, pause_s, wait_s, requires_handler, is_forced, keeps_order)
+    try:
+        return Plan(*parse_batch(batch), pause_s, wait_s, requires_handler, is_forced, keeps_order)
+    except ValueError as error:
+        raise UsageError(f"option --batch: {error}") from None
 
 
 def _read_pace(arguments: Arguments, key: str) -> float | None:

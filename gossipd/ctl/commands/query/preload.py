@@ -14,8 +14,6 @@ def preload(*, is_rolling: bool, is_signed: bool) -> None:
     import gossipd.client.serf_errors
     import gossipd.ctl.text.wrapping
 
-    if is_rolling:
-        import gossipd.ctl.commands.query.resume
     if is_signed:
         import gossipd.ctl.commands.query.refusals
         import gossipd.ctl.commands.query.signing_advice
@@ -30,4 +28,5 @@ def preload(*, is_rolling: bool, is_signed: bool) -> None:
         import pwd
         import unicodedata
 
+        import gossipd.ctl.commands.query.resume
         import gossipd.ctl.commands.query.step_messages

@@ -1,4 +1,4 @@
-"""Tells the user why a rolling run has stopped, and how to resume it.
+"""Tells the user why a rolling run has stopped, and how to resume it or to cancel a command.
 
 The gossipctl of c2ecb1ac imports this module after it has upgraded itself, so it may use only what the other modules
 had at that commit (docs/compatibility.md).
@@ -41,7 +41,7 @@ REPEATED_OPTIONS = (
     "input",
     "output_dir",
 )
-REPEATED_FLAGS = ("sign", "require_handler", "force", "keep_order")
+REPEATED_FLAGS = ("sign", "require_handler", "force", "keep_order", "follow", "allow_private")
 FILTERS = ("tag", "service", "exclude")
 
 
@@ -154,10 +154,7 @@ class StoppedRun:
         """Return a shell command line that repeats this query for the members in `nodes` only."""
         arguments = self._arguments
         options = self._options
-        words = ["gossipctl", arguments.name]
-        for key in REPEATED_OPTIONS:
-            if arguments.text(key):
-                words += ["--" + key.replace("_", "-"), arguments.text(key)]
+        words = ["gossipctl", arguments.name, *_repeat_options(arguments, REPEATED_OPTIONS)]
         if arguments.text("output") not in ("", FOLD if options.is_exec else ""):
             words += ["--output", arguments.text("output")]
         words += [f"--{key.replace('_', '-')}" for key in REPEATED_FLAGS if arguments.flag(key)]
@@ -166,6 +163,8 @@ class StoppedRun:
         groups = [[name] for name in nodes] if arguments.flag("keep_order") else [nodes]  # a range would sort them
         words += [f"--node={value}" for names in groups for value in node_values(names, member_names, prefer_ranges)]
         words += ["--"] if options.is_exec else ["--", arguments.words[0]]
+        if arguments.name == "copy":
+            words += arguments.words
         if payload:
             words.append(self._as_argument(payload) or "-")
         return " ".join(map(_shell_quote, words))
@@ -179,6 +178,18 @@ class StoppedRun:
         # A shell that does not know the $'...' form would turn the script into another one, which would then be signed.
         script = to_text(payload).removesuffix("\n")
         return script if script.isprintable() else None
+
+
+def cancel_command(arguments: Arguments, run_id: str, nodes: list[str], member_names: set[str]) -> str:
+    """Return a shell command line that cancels a run on the members in `nodes`."""
+    options = _repeat_options(arguments, ("rpc_socket", "rpc_addr", "key"))
+    options += [f"--node={value}" for value in node_values(nodes, member_names, prefer_ranges=True)]
+    return " ".join(map(_shell_quote, ["gossipctl", "cancel", *options, run_id]))
+
+
+def _repeat_options(arguments: Arguments, keys: Sequence[str]) -> list[str]:
+    """Return those of the options that were given, each followed by its value."""
+    return [word for key in keys if arguments.text(key) for word in ("--" + key.replace("_", "-"), arguments.text(key))]
 
 
 def _brief_clause(names: list[str], singular: str, plural: str) -> str:

@@ -7,6 +7,7 @@ import sys
 from gossipd.client.blocking import Answer
 from gossipd.client.operations.arrivals import Arrival, Omission, Receiver
 from gossipd.client.operations.outputs import FAILURES_MAX_S, HELD_BYTES_MAX, KEPT_BYTES_MAX, MIB
+from gossipd.client.operations.query_sender import QuerySender
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.targets import Targets
 from gossipd.ctl.commands.query.summary_text import format_with_names, text_rows
@@ -32,14 +33,17 @@ class View(Receiver):
     def expect(self, targets: Targets) -> None:
         """Prepare for the answers of these members."""
 
+    def start(self, sender: QuerySender) -> None:
+        """Prepare for the queries of `sender`, the first of which is about to be sent."""
+
     def wants_outputs(self) -> bool:
         """Return False if long outputs need not be fetched any more, because they cannot be shown."""
         return not is_output_lost()
 
     def receive(self, arrival: Arrival) -> None:
+        self.add(arrival)
         if arrival.omission:
             self._incomplete.setdefault(describe_omission(arrival), []).append(arrival.answer.node)
-        self.add(arrival)
 
     def add(self, arrival: Arrival) -> None:
         """Show or keep an answer whose output has been fetched, as far as that is possible."""

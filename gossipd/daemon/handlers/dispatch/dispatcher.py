@@ -42,6 +42,7 @@ from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.errors import CommandError
+from gossipd.model.live_output import Piece, PieceRequest
 
 # At most this many events wait for one script. Further events are dropped, counted and logged.
 EVENTS_MAX = 2048
@@ -253,6 +254,12 @@ class Dispatcher:
         """Return True if a handler matches the query and the dispatcher is not closing."""
         return not self._closing.is_set() and any(handler.matches(query) for handler in self._handlers)
 
+    async def read_output(self, request: PieceRequest) -> Piece | None:
+        """Return a piece of a running command's output, or None if this node cannot be followed."""
+        if not any(handler.signers for handler in self._handlers):
+            return None
+        return await self._launcher.read_output(request)
+
     def _on_query(self, query: QueryEvent, matching: list[Handler]) -> None:
         """Queue a run of each matching handler, or decline the query if all of their backlogs are full."""
         if matching and self._bodies_bytes + _body_bytes(query) > BODIES_BYTES_MAX:
@@ -261,7 +268,7 @@ class Dispatcher:
             self._report(query.token, not_run(reason))
             return
         wanted = [each for each in matching if each.signers or not signed_counterparts(matching, each, query.name)]
-        runs = [_QueryRun(each, self._executor.enqueue(each, members=None)) for each in wanted if self._admit(each)]
+        runs = [_QueryRun(each, self._executor.enqueue_query(each, query)) for each in wanted if self._admit(each)]
         if runs:
             self._bodies_bytes += _body_bytes(query)
             # A query has a token if its sender wants the scripts' results rather than Serf's plain response.

@@ -27,12 +27,14 @@ from gossipd.daemon.handlers.service.protocol import (
     ACCEPT,
     LONG_REPLY_BYTES_MAX,
     NO_SCRIPT,
+    OUTPUT,
     REPLY_BYTES_MAX,
     REPORTED,
     RESULT,
     SIGNERS_ERRORS,
     TOKENS,
     Request,
+    decode_output,
     decode_reply,
     decode_signers_errors,
     decode_tokens,
@@ -42,6 +44,7 @@ from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, missin
 from gossipd.daemon.health.faults import shortage_fault
 from gossipd.daemon.tasks import open_tasks
 from gossipd.model.advice import Advice, advice_text, advise, command
+from gossipd.model.live_output import Piece, PieceRequest
 
 # Sending a request may take this long, because systemd may have to start the service first.
 SEND_TIMEOUT_S = 30.0
@@ -110,13 +113,13 @@ class ServiceLauncher(Launcher):
         if self._signers_errors:
             self._failed.set()
 
-    async def _ask(self, request: Request) -> bytes:
+    async def _ask(self, request: Request, reply_bytes_max: int = REPLY_BYTES_MAX) -> bytes:
         """Send a request that runs no script, and return the reply. Raises HandlerError."""
         with self._noting_failure():
             with trio.move_on_after(ACCEPT_TIMEOUT_S):
                 stream = await self._send(request)
                 with stream.socket:
-                    reply = await receive_message(stream, REPLY_BYTES_MAX)
+                    reply = await receive_message(stream, reply_bytes_max)
                 if not reply:
                     raise ServiceUnreachable(CONNECTION_LOST)
                 self._last_failure = ()
@@ -189,6 +192,14 @@ class ServiceLauncher(Launcher):
                             await self._ask(Request(kind=TOKENS))
                 return await _receive_result(stream, is_signed)
             raise ServiceUnreachable(NO_REPLY)
+
+    async def read_output(self, request: PieceRequest) -> Piece | None:
+        """Ask the service for a piece. It is empty if the service has failed, which the command's result reports."""
+        try:
+            reply = await self._ask(Request(NO_SCRIPT, stdin=request.encode(), kind=OUTPUT), LONG_REPLY_BYTES_MAX)
+            return decode_output(reply)
+        except HandlerError:
+            return Piece(request.offset, b"")
 
     async def discard_result(self, token: bytes) -> None:
         """Tell the service that it need not keep the result of the query `token`. Errors are ignored."""

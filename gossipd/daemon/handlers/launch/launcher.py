@@ -11,6 +11,7 @@ from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import Claim
 from gossipd.model.advice import Advice, advice_text
+from gossipd.model.live_output import Piece, PieceRequest
 
 Finish = Callable[[float, Callable[[], None]], Awaitable[ProcessResult]]
 """A function `finish(timeout_s, on_near_timeout)` that waits for a started script and returns its result.
@@ -65,8 +66,11 @@ class Launcher(Protocol):
     ) -> Finish:
         """Do what `start` does for a handler with `signers`, if the signature in `claim` allows it.
 
-        Otherwise, this method or the returned function raises Refused.
+        Otherwise, this method or the returned function raises Refused. A cancel starts no script, but ends one.
         """
+
+    async def read_output(self, request: PieceRequest) -> Piece | None:
+        """Return a piece of a running command's output, or None if the handler service is too old for that."""
 
     async def discard_result(self, token: bytes) -> None:
         """Stop keeping the result of the query `token`, which has been reported to its sender."""

@@ -5,18 +5,25 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from typing import Protocol
 
 from gossipd.config.handlers import Handler
 from gossipd.core.guard import Guard
-from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, inheritable_variables
+from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE, inheritable_variables
 from gossipd.daemon.handlers.launch.launcher import Finish, Launcher, ReportResult
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, ScriptProcess
+from gossipd.daemon.handlers.launch.running_commands import RunningCommands
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
 from gossipd.daemon.system.threads import in_thread
 from gossipd.model.advice import Advice
+from gossipd.model.exec_payload import run_to_cancel
+from gossipd.model.handlers import EXEC_QUERY
+from gossipd.model.live_output import Piece, PieceRequest
+from gossipd.model.statement import run_id_of
+from gossipd.text import to_text
 
 
 class SignatureVerifier(Protocol):
@@ -46,6 +53,7 @@ class LocalLauncher(Launcher):
         self._for_service = for_service
         self._verifier: SignatureVerifier | None = None
         self._has_signed_handlers = False
+        self._commands = RunningCommands()
         self._environment = inheritable_variables(os.environb)
         if for_service:
             self._environment.pop(b"STATE_DIRECTORY", None)
@@ -93,16 +101,26 @@ class LocalLauncher(Launcher):
         """Start the script as a child process, and return a function that waits for it. Raises HandlerError."""
         if handler.signers:
             raise missing_signature()
-        return self._spawn(handler, variables, stdin, token)
+        return self._spawn(handler, variables, stdin, token).finish
 
     async def start_signed(
         self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes, claim: Claim
     ) -> Finish:
-        """Verify the signature and start the script. Raises Refused, or another HandlerError."""
+        """Verify the signature, and start the script or cancel a command. Raises Refused, or another HandlerError."""
         verifier = await self.load_verifier()
-        return self._spawn(handler, await verifier.admit(handler, variables, stdin, claim), stdin, token)
+        admitted = await verifier.admit(handler, variables, stdin, claim)
+        query_name = to_text(admitted.get(b"SERF_QUERY_NAME", b""))
+        if run_id := run_to_cancel(query_name, stdin):
+            return lambda timeout_s, on_near_timeout: self._commands.cancel(run_id, handler, admitted[SIGNER_VARIABLE])
+        spawn = partial(self._spawn, handler, admitted, stdin, token)
+        if query_name == EXEC_QUERY and (own_id := run_id_of(claim.signature)):
+            return self._commands.start(own_id, handler, spawn)
+        return spawn().finish
 
-    def _spawn(self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes) -> Finish:
+    async def read_output(self, request: PieceRequest) -> Piece:
+        return self._commands.read(request)
+
+    def _spawn(self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes) -> ScriptProcess:
         """Start the script without further checks. Raises HandlerError."""
         kept_bytes = RESULT_BYTES_MAX if token else OUTPUT_BYTES_MAX
         user = User(handler.user) if handler.user else None
@@ -111,7 +129,7 @@ class LocalLauncher(Launcher):
         try:
             return ScriptProcess(
                 handler.script, environment, stdin, user=user, kept_bytes=kept_bytes, keeps_jobs=handler.is_signed_exec
-            ).finish
+            )
         except (OSError, ValueError) as error:
             # Memory or descriptors have run out, or the environment is too large or contains a NUL.
             raise HandlerError(str(error)) from None

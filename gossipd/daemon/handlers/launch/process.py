@@ -23,6 +23,7 @@ import trio
 from gossipd.core.events import NOT_RUN_STATUS
 from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX
 from gossipd.daemon.handlers.launch.user import User
+from gossipd.model.live_output import Piece
 from gossipd.text import to_bytes
 
 # This many bytes from the end of a script's output are kept, as in Serf.
@@ -137,6 +138,8 @@ class ScriptProcess:
         self._kept_bytes = kept_bytes
         self._keeps_jobs = keeps_jobs
         self._exited = False
+        self._waiting = trio.CancelScope()
+        self.has_survivors = False  # After `cancel`, this is True if a process has not ended or still has the output.
         self._pidfd = _CLOSED
         self._input_fd = _CLOSED
         self._output_fd = _CLOSED
@@ -174,11 +177,16 @@ class ScriptProcess:
         `on_near_timeout` is called if the script is still running after NEAR_TIMEOUT_FRACTION of `timeout_s`.
         """
         try:
-            await self._communicate(NEAR_TIMEOUT_FRACTION * timeout_s, EOF_GRACE_S)
-            if not self._exited:
-                on_near_timeout()
-                await self._communicate((1 - NEAR_TIMEOUT_FRACTION) * timeout_s, EOF_GRACE_S)
-            if self._keeps_jobs and self._exited and self._output_fd != _CLOSED:
+            with self._waiting:
+                await self._communicate(NEAR_TIMEOUT_FRACTION * timeout_s, EOF_GRACE_S)
+                if not self._exited:
+                    on_near_timeout()
+                    await self._communicate((1 - NEAR_TIMEOUT_FRACTION) * timeout_s, EOF_GRACE_S)
+            if self._waiting.cancel_called:
+                await self._terminate()
+                await self._communicate(KILL_GRACE_S, KILL_GRACE_S)
+                self.has_survivors = not self._exited or self._output_fd != _CLOSED
+            elif self._keeps_jobs and self._exited and self._output_fd != _CLOSED:
                 await _discard_output(self._output_fd)
         finally:
             timed_out = not self._exited
@@ -196,6 +204,19 @@ class ScriptProcess:
             timed_out=timed_out,
             left_out=self._received_bytes - len(output),
         )
+
+    def is_running(self) -> bool:
+        return not self._exited
+
+    def cancel(self) -> None:
+        """Make `finish` kill the process group now, as it does after the timeout."""
+        self._waiting.cancel()
+
+    def read(self, offset: int, size: int) -> Piece:
+        """Return up to `size` bytes of the output so far, from `offset` or from the first byte that is still kept."""
+        dropped = self._received_bytes - len(self._tail)
+        start = max(offset - dropped, 0)
+        return Piece(dropped + start, bytes(self._tail[start : start + size]))
 
     async def _communicate(self, timeout_s: float, eof_grace_s: float) -> None:
         """Write input and read output until the child has exited and its output has ended, or for `timeout_s`.

@@ -30,6 +30,7 @@ from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTE
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused
 from gossipd.errors import WireError
+from gossipd.model.live_output import Piece, decode_piece
 from gossipd.text import to_bytes, to_text
 
 REQUEST_BYTES_MAX = 16 << 20  # A join of 65,000 members with 100 bytes of tags each takes 10 MB.
@@ -52,6 +53,7 @@ RUN = "run"  # Run a script. If the request has a query's token, keep the result
 TOKENS = "tokens"  # List the tokens of the kept results. A new daemon asks for those that previous ones left.
 RESULT = "result"  # Wait for the result of the query with this token.
 REPORTED = "reported"  # Drop the result with this token, because the query's sender has it. There is no reply.
+OUTPUT = "output"  # Read the output of a running command. The input is an encoded `PieceRequest`.
 ACCEPT = "accept"  # Record the configured handlers, because the daemon has accepted its settings files.
 SIGNERS_ERRORS = "problems"  # List the files of signers with which no signature can be accepted. ACCEPT does that too.
 
@@ -176,6 +178,20 @@ def decode_signers_errors(body: bytes) -> dict[str, str]:
         return {to_text(path): to_text(text) for path, text in _take_bytes_map(unpack_map(body), b"Problems").items()}
     except WireError as error:
         raise HandlerError(f"malformed reply from gossipd-handlers.service: {error}") from None
+
+
+def encode_output(piece: Piece) -> bytes:
+    """Return a reply with a piece of a running command's output, with its length prefix."""
+    return _framed(pack({"Piece": piece.encode()}))
+
+
+def decode_output(body: bytes) -> Piece | None:
+    """Return the piece in a reply, or None if an earlier service has refused the request. Raises HandlerError."""
+    try:
+        piece = take_bytes(unpack_map(body), b"Piece")
+    except WireError as error:
+        raise HandlerError(f"malformed reply from gossipd-handlers.service: {error}") from None
+    return decode_piece(piece) if piece else None
 
 
 def encode_tokens(tokens: Iterable[bytes]) -> bytes:

@@ -33,6 +33,7 @@ from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service.accepted import AcceptedHandlers
 from gossipd.daemon.handlers.service.protocol import (
     ACCEPT,
+    OUTPUT,
     REPORTED,
     REQUEST_BYTES_MAX,
     RESULT,
@@ -41,6 +42,7 @@ from gossipd.daemon.handlers.service.protocol import (
     Request,
     ServiceStopped,
     decode_request,
+    encode_output,
     encode_reply,
     encode_signers_errors,
     encode_tokens,
@@ -52,6 +54,8 @@ from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.system.systemd import Notifier
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks
+from gossipd.model.exec_payload import run_to_cancel
+from gossipd.model.live_output import decode_piece_request
 
 IDLE_S = 30.0  # The service exits after this long without work. systemd starts it again for the next request.
 SOCKET_CHECK_S = 0.2  # The service checks this often whether its socket unit has been stopped.
@@ -180,6 +184,8 @@ class HandlerService:
         if request.kind == RESULT:
             kept = await self._results.wait(request.token)
             return encode_reply(kept.cut_to(request.output_max) if kept else HandlerError("no such query"))
+        if request.kind == OUTPUT and (wanted := decode_piece_request(request.stdin)):
+            return encode_output(await self._launcher.read_output(wanted))
         if request.kind == REPORTED:
             self._results.drop(request.token)
             return b""
@@ -268,6 +274,8 @@ class HandlerService:
     async def _run_when_due(self, handler: Handler, request: Request, uid: int) -> ProcessResult:
         """Wait for the runs ahead and for a free slot, and run the script. Raises HandlerError."""
         is_query = request.event[0] == QUERY
+        if handler.signers and run_to_cancel(request.event[1], request.stdin):
+            return await self._run_now(handler, request)  # It must not wait for the command that it ends.
         waits = is_query and self._order.would_wait(handler, None)
         async with self._order.enqueue(handler, request.members):
             waits = waits or not self._slots.value

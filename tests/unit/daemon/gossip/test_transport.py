@@ -27,6 +27,7 @@ from gossipd.daemon.gossip.transport import (
     member_hosts,
     run_transport,
 )
+from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.lifecycle import Lifecycle
 from tests.support.fakenode import FakeNode
 from tests.support.memory import MemoryNetwork, MemoryPort
@@ -89,7 +90,7 @@ async def a_host(*errors: int) -> AsyncIterator[Host]:
     listener = Listener(host.port, list(errors))
     host.tries = listener.tries
     async with trio.open_nursery() as nursery:
-        scope = await nursery.start(run_transport, host.engine, listener)
+        scope = await nursery.start(run_transport, host.engine, listener, LocalLauncher().read_output)
         yield host
         scope.cancel()
 
@@ -275,7 +276,7 @@ async def test_nothing_is_received_until_the_machine_has_an_address():
     host.engine.has_address = trio.Event()
     host.node.on_datagram = lambda data: datagrams.append(data) or []
     async with trio.open_nursery() as nursery:
-        scope = await nursery.start(run_transport, host.engine, host.port)
+        scope = await nursery.start(run_transport, host.engine, host.port, LocalLauncher().read_output)
         host.port.send(b"x", ANN)
         await (await host.dial()).send_all(PING)
         await trio.sleep(1)

@@ -370,7 +370,8 @@ def test_ctrl_c_and_a_timeout_say_that_the_command_is_still_running(
     if code == 130:
         cluster.interrupt(after_s=0.05)
     status, _, err = ctl("exec", f"--timeout={timeout_s}", "--", "sleep 60")
-    assert (status, err.endswith("the command is still running on web2\n")) == (code, is_said)
+    cancel = f"gossipctl cancel --node=web2 {statement_of(cluster.sent[0].signature)['nonce'][-16:]}"
+    assert (status, err.endswith(f"is still running on web2\ngossipctl: To cancel: {cancel}\n")) == (code, is_said)
 
 
 @pytest.mark.parametrize(("script", "end"), [(b"false\n", " -- false\n"), (b"set -e\nfalse\n", " -- -\n")])
@@ -428,3 +429,41 @@ def test_exec_says_when_it_waits_for_a_script_from_the_terminal(ctl, monkeypatch
     monkeypatch.setattr(command, "run_query", lambda *query, typed_payload: 0)
     code, _, err = ctl("exec", *words)
     assert (code, "Ctrl-D" in err) == (0, is_prompted)
+
+
+@pytest.mark.parametrize(
+    ("line", "cause"),
+    [
+        ("copy group /x", "not readable by all (mode 640)"),
+        ("copy link /x", "not readable by all (mode 600)"),
+        ("copy exposed /x", "contains a private key"),
+        ("copy large /x", "which is the limit"),
+        ("copy . /x", "not a regular file"),
+        ("copy - /x", "not a regular file"),
+        ("copy missing /x", "No such file"),
+        ("copy plain web1:/x", "must begin with /"),
+        ("copy plain '/x\r'", "invisible"),
+        ("copy --tag role= plain /x", "is empty"),
+        ("cancel 1234", "is not the ID"),
+        ("exec --follow --json -- true", "cannot be combined"),
+        ("exec --follow --output-dir out -- true", "cannot be combined"),
+    ],
+)
+def test_a_mistake_in_copy_cancel_or_follow_sends_nothing(ctl, cluster, home, monkeypatch, line, cause):
+    monkeypatch.chdir(home)
+    (home / "link").symlink_to("id_ed25519")
+    files = {"plain": b"", "group": b"", "exposed": (home / "link").read_bytes(), "large": bytes(INPUT_BYTES_MAX + 1)}
+    for name, content in files.items():
+        (home / name).write_bytes(content)
+        (home / name).chmod(0o640 if name == "group" else 0o644)
+    code, _, err = ctl(*shlex.split(line))
+    assert (code, cluster.sent) == (2, []) and cause in err
+
+
+def test_a_stopped_copy_of_a_private_file_is_resumed_with_the_same_file(ctl, cluster):
+    cluster.machines["web3"].outcome = "failed"
+    err = ctl("copy", "--batch=3", "--allow-private", "~/.ssh/id_ed25519", "/a b")[2]
+    ctl(*shlex.split(err.partition("To resume: gossipctl ")[2]))
+    first, _, resumed = cluster.sent
+    assert (resumed.payload, statement_of(resumed.signature)["nodes"]) == (first.payload, ["web3"])
+    assert b"mode=600" in first.payload
