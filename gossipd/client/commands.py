@@ -6,6 +6,7 @@ import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
+from math import inf
 
 from gossipd.client.blocking import Answer, Client, ClientError
 from gossipd.client.operations.arrivals import Arrival, Receiver
@@ -59,11 +60,11 @@ def run_command(
     exclude: Iterable[str] = (),
     tags: Mapping[str, str] | None = None,
     input: str | bytes | None = None,
-    key: str | os.PathLike[str] = "",
+    key: str | os.PathLike[str] | None = None,
     batch: int | str | None = None,
     pause_s: float | None = None,
     wait_s: float | None = None,
-    timeout_s: float = 0.0,
+    timeout_s: float | None = None,
     address: str | None = None,
     auth_key: str = "",
 ) -> dict[str, CommandResult]:
@@ -71,13 +72,20 @@ def run_command(
 
     `address` and `auth_key` are those of `Client`. The other arguments are the options of `gossipctl exec`, except that
     `nodes` and `exclude` are plain names. A member's failure raises nothing, but no further batch starts after it.
+    GOSSIPCTL_KEY and GOSSIPCTL_RPC supply the defaults for `key` and `address`.
 
     Raises ValueError for an invalid argument, and ClientError if no live member matches, or if the command cannot be
     signed or sent.
     """
+    for name, seconds in (("pause_s", pause_s), ("wait_s", wait_s), ("timeout_s", timeout_s)):
+        if seconds is not None and not (isinstance(seconds, int | float) and 0 <= seconds < inf):
+            raise ValueError(f"{name}: {seconds!r} is not a number of seconds")
+    address = address or os.environ.get("GOSSIPCTL_RPC") or None
     plan = _plan(batch, pause_s, wait_s)
-    key_file = os.fspath(key) or os.environ.get(KEY_VARIABLE, "")
-    request = Request(EXEC_QUERY, _payload(command, input), timeout_s=timeout_s, is_signed=True, key_file=key_file)
+    key_file = os.fspath(key or "") or os.environ.get(KEY_VARIABLE, "")
+    request = Request(
+        EXEC_QUERY, _payload(command, input), timeout_s=timeout_s or 0.0, is_signed=True, key_file=key_file
+    )
     collector = _Collector()
     with QuerySender(partial(Client, address, auth_key=auth_key), request, collector) as sender:
         targets = _select(sender.client, nodes, set(_names(exclude)), dict(tags or {}))

@@ -95,7 +95,9 @@ def test_a_copy_keeps_the_owner_and_follows_a_users_link_only_to_that_users_file
     lb = fleet.site.lb
     lb.run("echo old >/root/kept")
     lb.run("cd; echo new >new; install -m 640 /dev/null own; ln -s own good; ln -s /root/kept bad", USER)
-    assert [fleet.type(f"gossipctl copy --node lb new ~/{name}")[0] for name in ("good", "bad")] == [0, 4]
+    lb.run("ln -s /root ~/dir", USER)
+    names = ("good", "bad", "dir", "dir/kept")
+    assert [fleet.type(f"gossipctl copy --node lb new ~/{name}")[0] for name in names] == [0, 4, 4, 4]
     assert lb.run(f"cd ~{USER}; cat own /root/kept; stat -c '%U:%G %a' own") == f"new\nold\n{USER}:{USER} 640\n"
 
 
@@ -106,7 +108,7 @@ def test_a_refusal_lists_the_forwarded_agents_keys_and_a_certificate_works_until
     authority = shlex.quote(fleet.laptop.run("cat ~/ca.pub", USER))
     fleet.site.web2.run(f"echo admins cert-authority {authority} >>/etc/gossipd/signers")
     status, output = fleet.type("gossipctl exec --node web2 --key work -- true")
-    keys = {name: key for key, name in re.findall(r"^  --key (\S+) (.*)", output, re.MULTILINE)}
+    keys = {name: key for key, name in re.findall(r"^  --key (\S+)  # (.*)", output, re.MULTILINE)}
     assert (status, list(keys)) == (4, [f"{USER}@laptop", "work (used)", "me"])
     commands = [f"gossipctl exec --node web2 --key {key} -- true" for key in keys.values()]
     assert [fleet.type(command)[0] for command in commands] == [0, 4, 0]

@@ -105,10 +105,11 @@ def test_an_expired_and_a_revoked_certificate_are_refused(lab, ctl, example):
     assert ctl("exec", "--key=~/two", "--node=web1", "--", "true")[2].endswith(f"--key {lab.directory}/two-cert.pub\n")
 
 
-def test_a_program_gets_each_members_result_at_once_and_in_batches(lab, example):
+def test_a_program_gets_each_members_result_at_once_and_in_batches(lab, example, monkeypatch):
     lb, *_ = start_members(lab, example, ("web1", "web2", "web3"))
     data = b"\xff" * 50_000
-    run = partial(run_command, "cat; [ $SERF_SELF_NAME != web2 ]", input=data, address=lb.client_address)
+    run = partial(run_command, "cat; [ $SERF_SELF_NAME != web2 ]", input=data)
+    monkeypatch.setenv("GOSSIPCTL_RPC", lb.client_address)
     assert [result.state for result in run().values()] == ["no_handler", "ok", "failed", "ok"]
     assert {name: (each.state, each.status, each.output) for name, each in run(exclude=["lb"], batch=1).items()} == {
         "web1": ("ok", 0, data),

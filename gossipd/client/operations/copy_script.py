@@ -1,7 +1,7 @@
 """The shell script with which `gossipctl copy` replaces a file by its input.
 
 The script may run as root in another user's directory. It therefore builds the new file inside a directory of its own,
-where that user cannot swap it for a link, and follows a link to the file only if its owner could write there too.
+where that user cannot swap it for a link, and follows another user's link only to what that user owns.
 """
 
 from __future__ import annotations
@@ -14,18 +14,25 @@ _REPLACE = """\
 set -e
 fail() { printf 'not copied: %s\\n' "$1"; exit 1; }
 case $dest in */) dest=$dest$name;; *) [ ! -d "$dest" ] || dest=$dest/$name;; esac
-for _ in 1 2 3 4 5 6 7 8; do
-  cd -P "${dest%/*}/" 2>/dev/null || fail "${dest%/*} is not a directory, or cannot be entered"
-  file=./${dest##*/}
-  dest=${PWD%/}/${dest##*/}
-  [ -L "$file" ] || break
-  case $(stat -c %u "$file") in
-    0|"$(id -u)"|"$(stat -Lc %u "$file" 2>/dev/null)") dest=$(readlink "$file");;
-    *) fail "$dest is another user's link to a file that is not theirs";;
-  esac
-  case $dest in /*) ;; *) dest=${PWD%/}/$dest;; esac
+cd /
+rest=$dest links=0
+while :; do
+  part=${rest%%/*}
+  rest=${rest#"$part"} file=./$part dest=${PWD%/}/$part
+  if [ -L "$file" ]; then
+    [ $((links += 1)) -le 16 ] || fail "$dest leads through too many links"
+    case $(stat -c %u "$file") in
+      0|"$(id -u)"|"$(stat -Lc %u "$file" 2>/dev/null)") rest=$(readlink "$file")$rest;;
+      *) fail "$dest is another user's link to something that is not theirs; name its target";;
+    esac
+    case $rest in /*) cd /;; esac
+  elif [ -n "$rest" ]; then
+    cd -P "$file" 2>/dev/null || fail "$dest is not a directory, or cannot be entered"
+    rest=${rest#/}
+  else break
+  fi
 done
-if [ -L "$file" ] || { [ -e "$file" ] && [ ! -f "$file" ]; }; then fail "$dest is not a regular file"; fi
+[ -f "$file" ] || [ ! -e "$file" ] || fail "$dest is not a regular file"
 work=$(mktemp -d "${PWD%/}/.gossipd-copy.XXXXXX")
 trap 'exit 143' TERM
 cd -P "$work"

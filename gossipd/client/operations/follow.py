@@ -54,7 +54,8 @@ class Follower:
         self._stopped = Event()
 
     def start(self) -> None:
-        for poll in (*(partial(self._poll_share, share) for share in range(SHARES)), partial(self._poll_failed)):
+        polls: list[Callable[[], None]] = [partial(self._poll_share, share) for share in range(SHARES)]
+        for poll in [*polls, self._poll_failed]:
             if not start_thread(partial(self._repeat, poll)):
                 self._stopped.set()
                 raise ClientError("cannot start a thread to follow the command, so it was not sent; see ulimit -u")

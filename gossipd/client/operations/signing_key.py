@@ -45,18 +45,18 @@ class AgentKey:
     def has_expired(self) -> bool:
         return self.certificate is not None and self.certificate.valid_before <= time()
 
-    def describe(self) -> str:
+    def describe(self, separator: str = " ") -> str:
         """Return a name that selects this key, followed by its comment or the ID of the certificate."""
         if self.certificate:
             remark = " (expired)" if self.has_expired else ""
-            return f"{CERTIFICATE}:{self.fingerprint} {self.certificate.key_id}{remark}"
-        return f"{self.fingerprint} {self.comment}".strip()
+            return f"{CERTIFICATE}:{self.fingerprint}{separator}{self.certificate.key_id}{remark}"
+        return f"{self.fingerprint}{separator}{self.comment}".strip()
 
 
 class SigningKey(NamedTuple):
     """A key in the agent, if `public` is its line, and otherwise the private key or certificate in the file `name`.
 
-    `may_use_agent` is False if ssh-keygen must not look for the file's key in the agent, which does not respond.
+    `may_use_agent` is False if ssh-keygen must not look for the file's key in the agent.
     `agent_keys` are those among which the user can choose.
     """
 
@@ -81,7 +81,7 @@ def select_key(name: str, report: Report) -> SigningKey:
     """
     agent = _ask_agent(report)
     key = _named_key(name, agent) if name else _default_key(agent)
-    return key._replace(may_use_agent=agent.responds, agent_keys=tuple(agent.keys))
+    return key._replace(may_use_agent=key.may_use_agent and agent.responds, agent_keys=tuple(agent.keys))
 
 
 def _default_key(agent: Agent) -> SigningKey:
@@ -96,7 +96,8 @@ def _default_key(agent: Agent) -> SigningKey:
 
 def _named_key(name: str, agent: Agent) -> SigningKey:
     """Return the key for a private key, public key or certificate file, or for a name. Raises UnusableKey."""
-    if name == CERTIFICATE and not os.path.isfile(name) and not any(key.certificate for key in agent.keys):
+    has_certificate = any(key.certificate and not key.has_expired for key in agent.keys)
+    if name == CERTIFICATE and not os.path.isfile(name) and not has_certificate:
         name = _default_certificate_file(agent)
     path = os.path.expanduser(name)
     try:
@@ -114,7 +115,8 @@ def _named_key(name: str, agent: Agent) -> SigningKey:
     is_certificate = to_text(content.split()[0]).endswith(CERTIFICATE_SUFFIX)
     private = path.removesuffix(CERTIFICATE_FILE_SUFFIX if is_certificate else ".pub")
     if private != path and os.path.isfile(private):
-        return SigningKey(path if is_certificate else private)
+        # If the agent has the key of a certificate, ssh-keygen asks it for the certificate too, and fails.
+        return SigningKey(path, may_use_agent=False) if is_certificate else SigningKey(private)
     if is_certificate:
         raise UnusableKey(
             path,
@@ -169,6 +171,8 @@ def _default_certificate_file(agent: Agent) -> str:
         if os.path.isfile(path + CERTIFICATE_FILE_SUFFIX):
             return path + CERTIFICATE_FILE_SUFFIX
     cause = agent.error or "the ssh-agent has no certificate"
+    if any(key.has_expired for key in agent.keys):
+        cause = "the certificate in the ssh-agent has expired"
     raise UnusableKey(CERTIFICATE, f"{CERTIFICATE}: {cause}, and {KEY_DIRECTORY} has no id_*{CERTIFICATE_FILE_SUFFIX}")
 
 

@@ -51,6 +51,8 @@ def test_all_batches_have_one_id_although_the_signature_is_renewed(cluster):
         ({"tags": {"role": ""}}, ValueError),
         ({"tags": {"role": "("}}, ValueError),
         ({"batch": 0}, ValueError),
+        ({"batch": 1, "pause_s": "1s"}, ValueError),
+        ({"timeout_s": -1}, ValueError),
         ({"wait_s": 5}, ValueError),
         ({"command": "true\r\n"}, ValueError),
         ({"command": ["ls", "-l"]}, ValueError),

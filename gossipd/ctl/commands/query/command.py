@@ -199,8 +199,12 @@ def _explain_cancel(summary: QuerySummary) -> int:
     if doubtful := summary.failed + summary.no_result + summary.unknown + (summary.no_ack or []) + summary.missed:
         warn(f"not cancelled: the command may still be running on {names_in_sentence(doubtful)}")
         return Exit.INTERRUPTED if isinstance(summary.interruption, KeyboardInterrupt) else Exit.PARTIAL
+    if summary.not_alive:
+        warn(f"{clause(summary.not_alive, 'is', 'are')} not alive, so the command may still be running there")
     if not summary.answered:
-        warn("nothing to cancel: no selected live member is running a command with this ID")
+        warn(
+            "no selected live member is running a command with this ID; stop a run that is between batches with Ctrl-C"
+        )
         return Exit.NO_MATCH
     if summary.done:
         warn(f"note: the command was not running on {names_in_sentence(summary.done)}")

@@ -22,6 +22,8 @@ def run(arguments: Arguments) -> int:
     """Read the file, send it as `gossipctl exec` would, and return the exit status."""
     options = QueryOptions(arguments)
     path, destination = arguments.words
+    if destination == "~":
+        destination = "~/"
     if not destination.startswith(("/", "~/")):
         raise UsageError(f"copy: the destination {destination!r} must begin with / or ~/; --node selects the members")
     if not destination.isprintable():

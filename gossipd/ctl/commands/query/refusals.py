@@ -12,7 +12,7 @@ from gossipd.text import printable
 
 def list_keys(key: SigningKey) -> None:
     """Write the values that --key could have instead, if there are any."""
-    lines = [each.describe() + (" (used)" if each.line == key.public else "") for each in key.agent_keys]
+    lines = [each.describe("  # ") + (" (used)" if each.line == key.public else "") for each in key.agent_keys]
     if os.path.isfile(certificate := key.name.removesuffix(".pub") + CERTIFICATE_FILE_SUFFIX):
         lines.append(quote(certificate))
     if lines:

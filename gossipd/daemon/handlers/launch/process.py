@@ -22,6 +22,7 @@ import trio
 
 from gossipd.core.events import NOT_RUN_STATUS
 from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX
+from gossipd.daemon.handlers.launch.process_tree import is_alive, processes_of
 from gossipd.daemon.handlers.launch.user import User
 from gossipd.model.live_output import Piece
 from gossipd.text import to_bytes
@@ -139,7 +140,7 @@ class ScriptProcess:
         self._keeps_jobs = keeps_jobs
         self._exited = False
         self._waiting = trio.CancelScope()
-        self.has_survivors = False  # After `cancel`, this is True if a process has not ended or still has the output.
+        self.survivors: list[int] = []  # After `cancel`, these are the IDs of the processes that have not ended.
         self._pidfd = _CLOSED
         self._input_fd = _CLOSED
         self._output_fd = _CLOSED
@@ -183,9 +184,8 @@ class ScriptProcess:
                     on_near_timeout()
                     await self._communicate((1 - NEAR_TIMEOUT_FRACTION) * timeout_s, EOF_GRACE_S)
             if self._waiting.cancel_called:
-                await self._terminate()
-                await self._communicate(KILL_GRACE_S, KILL_GRACE_S)
-                self.has_survivors = not self._exited or self._output_fd != _CLOSED
+                with trio.CancelScope(shield=True):
+                    await self._terminate_and_verify()
             elif self._keeps_jobs and self._exited and self._output_fd != _CLOSED:
                 await _discard_output(self._output_fd)
         finally:
@@ -209,7 +209,7 @@ class ScriptProcess:
         return not self._exited
 
     def cancel(self) -> None:
-        """Make `finish` kill the process group now, as it does after the timeout."""
+        """Make `finish` kill the process group now."""
         self._waiting.cancel()
 
     def read(self, offset: int, size: int) -> Piece:
@@ -280,6 +280,18 @@ class ScriptProcess:
         await self._communicate(TERM_GRACE_S, TERM_GRACE_S)
         self._signal_group(signal.SIGKILL)
         await self._communicate(KILL_GRACE_S, eof_grace_s=0.0)
+
+    async def _terminate_and_verify(self) -> None:
+        """Do what `_terminate` does, but also wait for processes that write elsewhere, and set `survivors`."""
+        for number, grace_s in ((signal.SIGTERM, TERM_GRACE_S), (signal.SIGKILL, KILL_GRACE_S)):
+            pids = {*self.survivors, *processes_of(self.pid)}
+            self._signal_group(number)
+            deadline = trio.current_time() + grace_s
+            await self._communicate(grace_s, EOF_GRACE_S)
+            while any(map(is_alive, pids)) and trio.current_time() < deadline:
+                await trio.sleep(POLL_INTERVAL_S)
+                await self._communicate(POLL_INTERVAL_S, EOF_GRACE_S)
+            self.survivors = sorted(filter(is_alive, pids))
 
     def _signal_group(self, number: signal.Signals) -> None:
         """Signal the child's process group, whose ID cannot be reused until the child has been reaped."""

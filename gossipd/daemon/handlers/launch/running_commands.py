@@ -78,8 +78,8 @@ class RunningCommands:
         failure = b""
         if running and not allowed:
             failure = b"not cancelled: the command runs in a handler that has other signers\n"
-        elif any(run.process.has_survivors for run in allowed):
-            failure = b"a part of the command is still running: it has left the process group, or cannot be killed\n"
+        elif pids := b" ".join(b"%d" % pid for run in allowed for pid in run.process.survivors):
+            failure = b"still running, having left the process group or resisted SIGKILL: pid %b\n" % pids
         output = failure or (b"cancelled\n" if allowed else b"")
         return ProcessResult(1 if failure else 0, output, trio.current_time() - started_at, timed_out=False)
 

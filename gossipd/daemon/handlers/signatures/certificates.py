@@ -15,17 +15,25 @@ from gossipd.model.statement import quoted
 from gossipd.text import format_duration
 
 
-def certified_signer(certificate: Certificate, file: SignersFile, wall_time: float) -> Signer:
-    """Return the signer that a certificate stands for if it is genuine. Raises Refused."""
+def certified_signers(certificate: Certificate, file: SignersFile, wall_time: float) -> list[Signer]:
+    """Return a signer for each line that may allow the certificate, if it is genuine. Raises Refused."""
     subject = f"the certificate {quoted(certificate.key_id)}"
     authorities = [authority for authority in file.authorities if authority.key == certificate.authority]
     if not authorities:
         raise Refused(f"{subject} {_explain_unknown_authority(certificate, file)}")
     if defect := _find_defect(certificate, wall_time):
         raise Refused(f"{subject} {defect}")
-    for principal in filter(str.isprintable, certificate.principals):
-        if lines := [authority.line for authority in authorities if _matches(principal, authority.principals)]:
-            return Signer(certificate.key, clean_comment(certificate.key_id or principal), principal, "\n".join(lines))
+    signers = []
+    for authority in authorities:
+        matching = (
+            name for name in certificate.principals if name.isprintable() and _matches(name, authority.principals)
+        )
+        if principal := next(matching, ""):
+            signers.append(
+                Signer(certificate.key, clean_comment(certificate.key_id or principal), principal, authority.line)
+            )
+    if signers:
+        return signers
     principals = quoted(",".join(certificate.principals))
     raise Refused(f"{subject} has the principals {principals}, none of which {file.path} allows for its authority")
 

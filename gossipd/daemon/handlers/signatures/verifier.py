@@ -21,7 +21,7 @@ from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.service.lookup import verify_owner
-from gossipd.daemon.handlers.signatures.certificates import certified_signer
+from gossipd.daemon.handlers.signatures.certificates import certified_signers
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
 from gossipd.daemon.handlers.signatures.conditions import verify_statement
 from gossipd.daemon.handlers.signatures.revocations import read_revocations, revocations_path
@@ -119,10 +119,16 @@ class Verifier:
         key, signature = _key_and_signature(armored)
         file, revocations = await in_thread(self.verify_setup, handler.signers)
         certificate = parse_certificate(key)
-        signer = certified_signer(certificate, file, self._wall_clock()) if certificate else file.signers.get(key)
-        if signer is None:
+        if certificate:
+            candidates = certified_signers(certificate, file, self._wall_clock())
+        elif key in file.signers:
+            candidates = [file.signers[key]]
+        else:
             raise Refused(file.explain_absence(key))
-        if (rejection := await _run_ssh_keygen(signer, line, armored)) is not None:
+        for signer in candidates:
+            if (rejection := await _run_ssh_keygen(signer, line, armored)) is None:
+                break
+        else:
             raise Refused(f"the signature is not valid; {SSH_KEYGEN} reports {rejection!a}")
         # ssh-keygen gives no reason for a revoked key, so a second run tells that from an invalid signature.
         if revocations and await _run_ssh_keygen(signer, line, armored, revocations) is not None:

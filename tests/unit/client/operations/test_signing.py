@@ -432,6 +432,15 @@ def test_the_newest_valid_certificate_in_the_agent_is_selected(keys, home, ssh_a
     assert key_for("cert").public == key_for("new").public
 
 
+def test_a_renewed_certificate_signs_while_the_agent_has_the_expired_one(caller, keys, home, ssh_add):
+    public = shutil.copy(keys / "one.pub", home / "id_ed25519.pub")
+    subprocess.run(["ssh-keygen", "-qs", keys / "two", "-Iold", "-V-2h:-1h", public], check=True)
+    ssh_add(home / "id_ed25519")
+    subprocess.run(["ssh-keygen", "-qs", keys / "two", "-Inew", public], check=True)
+    summary = caller.run(nodes=["web1"], is_signed=True, key_file="cert")
+    assert (summary.done, summary.signing_key.name) == (["web1"], str(home / "id_ed25519-cert.pub"))
+
+
 def test_without_an_agent_a_certificate_must_be_beside_its_key(keys, home):
     with pytest.raises(UnusableKey, match=r"has no id_\*-cert.pub"):
         key_for("cert")

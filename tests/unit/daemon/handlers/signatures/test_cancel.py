@@ -82,10 +82,20 @@ async def test_a_process_that_has_left_the_group_is_not_reported_as_cancelled(ma
     monkeypatch.setattr(process, "TERM_GRACE_S", 0.02)
     monkeypatch.setattr(process, "KILL_GRACE_S", 0.02)
     async with machine.daemon(False) as daemon:
-        token = await start(daemon, b"setsid sh -c 'echo $$; exec sleep 50' & wait\n")
+        token = await start(daemon, b"setsid sh -c 'echo $$; exec sleep 50 >&- 2>&-' & wait\n")
         status, output = await daemon.ask(CANCEL, a_key().sign(CANCEL))
-        os.kill(int((await daemon.result(token))[1].split()[0]), signal.SIGKILL)
-    assert status == 1 and "still running" in output
+        pid = (await daemon.result(token))[1].split()[0]
+        os.kill(int(pid), signal.SIGKILL)
+    assert status == 1 and pid in output.split()
+
+
+@in_real_time
+async def test_a_child_that_writes_elsewhere_has_time_to_clean_up(machine):
+    child = f"trap 'sleep 0.1; touch {machine.directory}/clean' TERM; (echo >&3; exec sleep 50 3>&-) & exec 3>&-; wait"
+    async with machine.daemon(False) as daemon:
+        await start(daemon, f"({child}) 3>&1 >/dev/null 2>&1 & wait\n".encode())
+        assert await daemon.ask(CANCEL, a_key().sign(CANCEL)) == (0, "cancelled\n")
+    assert (machine.directory / "clean").exists()
 
 
 @pytest.mark.parametrize("kept_bytes", [1000, 1 << 20])

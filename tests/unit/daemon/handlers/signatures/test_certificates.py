@@ -148,3 +148,10 @@ async def test_a_list_that_cannot_be_used_refuses_all_and_is_reported(machine, d
 def test_an_authority_alone_passes_the_check(machine):
     machine.signers.write_text(f"admins cert-authority {a_key('ca').line}")
     assert SignersCheck([Handler((), "x", signers=str(machine.signers))], True).warnings == []
+
+
+@in_real_time
+async def test_a_line_for_another_namespace_does_not_hide_a_later_one(machine):
+    certificate = certify(machine, line=f'bob cert-authority,namespaces="git" {a_key("ca").line}admins cert-authority')
+    async with machine.daemon(False) as daemon:
+        assert await daemon.ask(WHO, certificate.sign(WHO)) == RAN
