@@ -25,6 +25,7 @@ def test_the_daemon_needs_only_its_own_directory_in_proc():
     assert UNIT["ProcSubset"] == "pid"
     assert {path for path in named if not path.startswith("/proc/self/")} == {
         "/proc/locks",  # adds a pid to an error
+        "/proc/{pid}/stat",  # for a cancel, in the program that has started the script; the subset includes it
         "/proc/sys/net/ipv4/ip_unprivileged_port_start",  # only for --check
     }
 
