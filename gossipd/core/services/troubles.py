@@ -17,6 +17,8 @@ TROUBLES_MAX = 32
 The rest is summarized in one trouble for each cause, which still names all of its services."""
 
 _BY_IMPORTANCE = (TroubleCause.OUTAGE, TroubleCause.SERVICE, TroubleCause.DRAINED)
+_STATES_OF_OUTAGES = (ServiceState.DOWN, ServiceState.FAILED, ServiceState.DRAINED)
+"""An outage names the instances in the first of these states that occurs."""
 _SUMMARIES = {
     TroubleCause.OUTAGE: "further services have no instance that is up",
     TroubleCause.SERVICE: "further instances are down",
@@ -54,7 +56,7 @@ def service_troubles(
     groups = [
         group
         for name in catalog.names_not_all_up()
-        for group in _groups(catalog.instances(name), own_name if name in explanations else None, sees_cluster)
+        for group in _groups(catalog.last_instances(name), own_name if name in explanations else None, sees_cluster)
     ]
     groups.sort(key=lambda group: _BY_IMPORTANCE.index(group.cause))
     shown = groups if len(groups) <= TROUBLES_MAX else groups[: TROUBLES_MAX - len(_BY_IMPORTANCE)]
@@ -71,20 +73,17 @@ def _groups(instances: list[Instance[Member]], separate_name: str | None, sees_c
     A failed member is a trouble already. Its instance is mentioned only if nothing else would show the outage.
     """
     states = {instance.state for instance in instances}
-    is_outage = sees_cluster and ServiceState.UP not in states
-    causes = {
-        ServiceState.DOWN: TroubleCause.OUTAGE if is_outage else TroubleCause.SERVICE,
-        ServiceState.DRAINED: TroubleCause.DRAINED,
-    }
-    if is_outage and ServiceState.DOWN not in states:
-        causes[ServiceState.FAILED] = TroubleCause.OUTAGE
+    causes = {ServiceState.DOWN: TroubleCause.SERVICE, ServiceState.DRAINED: TroubleCause.DRAINED}
+    if sees_cluster and ServiceState.UP not in states:
+        causes[min(states, key=_STATES_OF_OUTAGES.index)] = TroubleCause.OUTAGE
     groups: dict[tuple[ServiceState, str, bool], _Group] = {}
     for instance in instances:
         is_drained_and_gone = instance.state is ServiceState.DRAINED and instance.member.status == "failed"
-        if instance.state in causes and not is_drained_and_gone:
+        cause = causes.get(instance.state)
+        if cause is TroubleCause.OUTAGE or (cause and not is_drained_and_gone):
             is_separate = instance.state is ServiceState.DOWN and instance.member.name == separate_name
             key = instance.state, instance.reason, is_separate
-            groups.setdefault(key, _Group(causes[instance.state], [])).instances.append(instance)
+            groups.setdefault(key, _Group(cause, [])).instances.append(instance)
     yield from groups.values()
 
 
@@ -103,9 +102,19 @@ def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanatio
         reason.for_count(len(members)),
         advice,
         plural_reason=reason.for_several,
-        advice_member="" if is_here or first.state is ServiceState.FAILED else first.member.name,
+        advice_member="" if is_here or first.member.status == "failed" else first.member.name,
         services=(first.service,),
+        is_planned=_is_planned(*group),
     )
+
+
+def _is_planned(cause: TroubleCause, instances: list[Instance[Member]]) -> bool:
+    """Return True for an outage in which no instance has failed or is down."""
+    return cause is TroubleCause.OUTAGE and all(one.state is ServiceState.DRAINED or has_left(one) for one in instances)
+
+
+def has_left(instance: Instance[Member]) -> bool:
+    return instance.member.status in ("leaving", "left")
 
 
 def _describe(
@@ -114,10 +123,14 @@ def _describe(
     """Return the reason and the advice for an instance that is not up. `is_here` means that only this node has it."""
     service = instance.service
     run_there = "run:" if is_here else f"on {shell_word(instance.member.name)}, run:"
-    if instance.state is ServiceState.DRAINED:
+    if has_left(instance):
+        name = shell_word(instance.member.name)
+        reason = Reason(f"{service} is down: its member has left", f"{service} is down: these members have left")
+        return reason, advise(f"start {name} again; if it is gone for good, run:", command(f"gossipctl forget {name}"))
+    if instance.state is ServiceState.DRAINED and instance.member.status == "alive":
         which = "" if decode_tags(instance.member.meta).get(DRAIN_ALL) == YES else f" {service}"
         return Reason(f"{service} is drained"), advise(run_there, command(f"gossipctl undrain{which}"))
-    if instance.state is ServiceState.FAILED:
+    if instance.member.status == "failed":
         reason = Reason(f"{service} is down: its member has failed", f"{service} is down: these members have failed")
         return reason, advise("run:", command(f"gossipctl services {service}"))
     if is_here and service in explanations:
@@ -134,4 +147,5 @@ def _summary(cause: TroubleCause, instances: list[Instance[Member]], since: floa
     members = tuple(sorted({instance.member.name for instance in instances}))
     services = tuple(sorted({instance.service for instance in instances}))
     reason = f"{_SUMMARIES[cause]}: {first_few(services)}"
-    return Trouble(cause, members, since, reason, advise("run:", command("gossipctl services")), services=services)
+    advice = advise("run:", command("gossipctl services"))
+    return Trouble(cause, members, since, reason, advice, services=services, is_planned=_is_planned(cause, instances))

@@ -6,7 +6,7 @@ import sys
 
 from gossipd.client.blocking import Member, ServiceInstance
 from gossipd.client.daemon_state import DaemonState
-from gossipd.client.services import list_instances
+from gossipd.client.services import list_instances, services_in
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.service_names import suggest_service
@@ -77,6 +77,8 @@ def _hint(unknown: list[str], members: list[Member]) -> str:
     """Return advice on names that are not services, to be appended to a message, or ""."""
     if any(member.name in unknown for member in members):
         return "; the arguments are names of services, not of members"
+    if former := [member.name for member in members if services_in(member.tags).keys() & unknown]:
+        return f"; the members that had it have left: {names_in_sentence(former)}"
     return suggest_service(unknown, {instance.name for instance in list_instances(members)})
 
 

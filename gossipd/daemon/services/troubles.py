@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from gossipd.core.events import Event, MemberEvent
-from gossipd.core.services.troubles import Explanation, service_troubles
+from gossipd.core.services.troubles import Explanation, has_left, service_troubles
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.readiness import ViewReadiness
@@ -41,7 +41,7 @@ class ServiceTroubles:
 
     def troubles(self) -> list[Trouble]:
         """Return the current troubles. The caller must not change the list."""
-        catalog = self._catalog.get()
+        catalog = self._catalog_with_unlisted()
         if catalog.is_empty:
             self._inputs = None
             self._since = {}
@@ -58,6 +58,14 @@ class ServiceTroubles:
         # An event may arrive after its change has been seen here, and must not date the member's next change.
         self._event_times = {}
         return self._troubles
+
+    def _catalog_with_unlisted(self) -> Catalog[Member]:
+        """Return the catalog, with the departed members that are not listed yet in the seconds after a restart."""
+        node = self._engine.node
+        unlisted = [] if node.is_adding_members else node.serf.missed_departures.preview(self._engine.clock())
+        if any(map(services_of, unlisted)):
+            return Catalog([*node.members(), *unlisted], services_of)
+        return self._catalog.get()
 
     def _note_event(self, event: Event) -> None:
         """Record when members with services change, since the troubles may not be read for several seconds."""
@@ -81,6 +89,8 @@ class ServiceTroubles:
 
     def _start_of(self, instance: Instance[Member]) -> float:
         """Return when the trouble with an instance began. An outage began only when the last instance was lost."""
+        if has_left(instance):
+            return instance.member.since
         if instance.state is not ServiceState.DRAINED and instance.service in self._outage_since:
             return self._outage_since[instance.service]
         return self._since[_key(instance)]

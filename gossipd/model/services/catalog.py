@@ -32,7 +32,7 @@ class Instance(Generic[M]):
         self.member = member
         self.used = used
         self.service, self.port, self.state, self.reason = announcement
-        if member.status == "failed" and self.state is not ServiceState.DRAINED:
+        if member.status not in _LISTED or (member.status == "failed" and self.state is not ServiceState.DRAINED):
             self.state = ServiceState.FAILED
             self.reason = ""
 
@@ -109,13 +109,20 @@ class Catalog(Generic[M]):
         return sorted(name for name, (members, _) in providers if any(one.status in _LISTED for one in members))
 
     def names_not_all_up(self) -> list[str]:
-        """Return those of the `names` for which some instance may not be up, without computing any instances."""
-        return [
+        """Return the services that some member announces but does not serve, sorted. This computes no instances."""
+        return sorted(
             name
-            for name in self.names()
-            if any(member.status == "failed" for member in self._providers[name][0])
-            or any(said.state is not ServiceState.UP for said in self._providers[name][1])
-        ]
+            for name, (members, announced) in self._providers.items()
+            if any(member.status != "alive" for member in members)
+            or any(said.state is not ServiceState.UP for said in announced)
+        )
+
+    def last_instances(self, service: str) -> list[Instance[M]]:
+        """Return the `instances` of an announced service or, if all its members have left, theirs as FAILED."""
+        if instances := self.instances(service):
+            return instances
+        former = (Instance(member, said, used=False) for member, said in zip(*self._providers[service], strict=True))
+        return sorted(former, key=lambda instance: instance.member.name)
 
     def instances(self, service: str) -> list[Instance[M]]:
         """Return the instances of a service, sorted by member, or [] if there is no such service.

@@ -38,6 +38,7 @@ def trouble_json(trouble: Trouble) -> dict[str, object]:
         "since": rfc3339(trouble.since),
         "reason": trouble.reason,
         "advice": trouble.advice,
+        "planned": trouble.planned,
     }
 
 

@@ -36,16 +36,18 @@ class Thresholds(NamedTuple):
 def level_of(report: Report, thresholds: Thresholds) -> Level:
     """Return OK, WARNING or CRITICAL for the cluster's health.
 
-    A node that is cut off and the outage of a service are always CRITICAL. Too few members are a WARNING, and so is any
+    A node that is cut off and an unplanned outage are always CRITICAL. Too few members are a WARNING, and so is any
     other trouble that is not harmless, unless it concerns only failed members.
     """
     troubles = report.troubles
     missing = [name for trouble in troubles if trouble.cause == TroubleCause.MISSING for name in trouble.members]
     failed = {*report.health.failed, *missing}
-    has_outage = any(trouble.cause == TroubleCause.OUTAGE for trouble in troubles)
+    has_outage = any(trouble.cause == TroubleCause.OUTAGE and not trouble.planned for trouble in troubles)
     if report.is_cut_off or has_outage or (thresholds.critical is not None and len(failed) >= thresholds.critical):
         return Level.CRITICAL
-    has_other_trouble = any(not trouble.members or set(trouble.members) - failed for trouble in troubles)
+    has_other_trouble = any(
+        trouble.planned or not trouble.members or set(trouble.members) - failed for trouble in troubles
+    )
     if len(failed) >= thresholds.warning or has_other_trouble or report.members_needed:
         return Level.WARNING
     return Level.OK

@@ -197,7 +197,7 @@ def _labels(names: frozenset[str]) -> dict[str, str]:
 
 def _service_json(name: str, counts: Counter[str]) -> Json:
     total = counts.total()
-    is_out = not counts[ServiceState.UP] and counts[ServiceState.DRAINED] < total
+    is_out = not counts[ServiceState.UP]
     return {"name": name, "total": total, "is_out": is_out, **{state.value: counts[state] for state in ServiceState}}
 
 

@@ -25,13 +25,13 @@ def test_instances_with_the_same_reason_share_a_trouble_and_this_machine_explain
     ]
 
 
-def test_no_instance_that_is_up_is_an_outage_unless_all_are_drained_or_the_cluster_is_out_of_sight():
+def test_no_instance_that_is_up_is_an_outage_unless_the_cluster_is_out_of_sight():
     def causes(*members, **options):
         return [cause for cause, *_ in troubles(*members, **options)]
 
     assert causes(member(2, DOWN), member(3, DRAINED), member(4, UP, "failed")) == ["outage", "drained"]
     assert causes(member(2, UP, "failed")) == ["outage"]
-    assert causes(member(2, DRAINED)) == ["drained"]
+    assert causes(member(2, DRAINED)) == ["outage"]
     assert causes(member(2, DRAINED, "failed"), member(3, UP)) == []
     assert causes(member(2, UP, "failed"), member(3, UP)) == []
     assert causes(member(1, DOWN), member(2, UP, "failed"), sees_cluster=False) == ["service"]
@@ -49,8 +49,8 @@ def test_a_trouble_has_its_service_its_plural_and_the_member_of_its_advice_as_va
     assert values(member(2, UP, "failed")) == (one, several, "", show)
     assert values(member(2, UP, "failed"), member(3, UP, "failed")) == (several, several, "", show)
     drained, undrain = "web is drained", command("gossipctl undrain web")
-    assert values(member(1, DRAINED)) == (drained, drained, "", undrain)
-    assert values(member(2, DRAINED), member(3, DRAINED)) == (drained, drained, "m2", undrain)
+    assert values(member(1, DRAINED), member(9, UP)) == (drained, drained, "", undrain)
+    assert values(member(2, DRAINED), member(3, DRAINED), member(9, UP)) == (drained, drained, "m2", undrain)
     assert values(member(1, DOWN), member(2, UP))[2:] == ("", command("gossipctl services web; gossipctl tags list"))
 
 
@@ -58,7 +58,7 @@ def troubles_of_many(outages, down=0, drained=0):
     """Return the troubles of a cluster in which so many services have an outage, or one instance that is not up."""
     tags = [{f"service:out{n}": DOWN} for n in range(outages)]
     tags += [{f"service:down{n}": state} for n in range(down) for state in (DOWN, UP)]
-    tags += [{f"service:drained{n}": DRAINED} for n in range(drained)]
+    tags += [{f"service:drained{n}": state} for n in range(drained) for state in (DRAINED, UP)]
     members = [build_member(f"n{n}", bytes([10, 1, 0, n]), one) for n, one in enumerate(tags)]
     return service_troubles(catalog_of(*members), "m1", {}, lambda _: 1.0, sees_cluster=True)
 
@@ -89,14 +89,14 @@ def test_a_trouble_and_a_summary_date_from_their_earliest_instance():
 def test_this_machine_is_grouped_with_the_others_unless_it_can_explain_why_it_is_down():
     assert [names for _, names, *_ in troubles(member(1, DOWN), member(2, DOWN))] == [("m1", "m2")]
     explanations = {"web": Explanation("no socket", advise("start it"))}
-    assert troubles(member(1, DRAINED), member(2, DRAINED), explanations=explanations) == [
+    assert troubles(member(1, DRAINED), member(2, DRAINED), member(9, UP), explanations=explanations) == [
         ("drained", ("m1", "m2"), "web is drained", "on m1, run: gossipctl undrain web")
     ]
 
 
 def test_a_machine_that_is_drained_as_a_whole_is_undrained_as_a_whole():
     drained = build_member("m1", bytes([10, 1, 0, 1]), {"service:web": DRAINED, "drain": "yes"})
-    assert troubles(drained) == [("drained", ("m1",), "web is drained", "run: gossipctl undrain")]
+    assert troubles(drained, member(9, UP)) == [("drained", ("m1",), "web is drained", "run: gossipctl undrain")]
 
 
 def test_each_cause_has_its_own_summary_in_the_order_of_importance():
@@ -110,3 +110,19 @@ def test_each_cause_has_its_own_summary_in_the_order_of_importance():
 def test_a_members_name_is_quoted_in_the_advice():
     ((*_, advice),) = troubles(build_member("a b", bytes([10, 1, 0, 2]), {"service:web": DOWN}))
     assert advice == "on 'a b', run: gossipctl status"
+
+
+@pytest.mark.parametrize(
+    ("members", "expected"),
+    [
+        ([(DRAINED, "alive"), (UP, "left")], [(("m2",), True, "gossipctl undrain web")]),
+        ([(UP, "left"), (DOWN, "leaving")], [(("m2", "m3"), True, "gossipctl forget m2")]),
+        ([(DRAINED, "failed")], [(("m2",), True, "gossipctl services web")]),
+        ([(UP, "left"), (UP, "failed")], [(("m3",), False, "gossipctl services web")]),
+        ([(UP, "left"), (UP, "alive")], []),
+    ],
+)
+def test_an_outage_is_planned_if_only_drains_and_leaves_have_caused_it(members, expected):
+    catalog = catalog_of(*(member(number, *state) for number, state in enumerate(members, 2)))
+    found = service_troubles(catalog, "m1", {}, lambda _: 1.0, sees_cluster=True)
+    assert [(one.members, one.is_planned, one.advice_parts[-1].text) for one in found] == expected

@@ -17,7 +17,7 @@ def test_screen_with_every_metric(ctl, daemon):
     daemon.backend.stats = lambda: {"serf": serf, "gossipd": own, "handler_failures": {"1 members": "12"}}
     daemon.backend.member_list.append(a_member("web2", 12, "failed", tags={"service:web": "80"}))
     overloaded = trouble_record("overload", ["alpha"])
-    daemon.backend.troubles = [overloaded, trouble_record("crash", ["web2"]), overloaded, *outages(50)]
+    daemon.backend.troubles = [overloaded, trouble_record("crash", ["web2"]), overloaded, *outages(2)]
     code, out, err = ctl("metrics")
     assert (code, err) == (0, "")
     assert_screen("metrics/all", out)
@@ -53,3 +53,9 @@ def test_metrics_are_served_over_http(ctl, monkeypatch):
     head, _, body = out.partition("\r\n\r\n")
     assert (code, body) == ctl("metrics")[:2]
     assert head.split("\r\n") == ["HTTP/1.0 200 OK", "Content-Type: text/plain; version=0.0.4; charset=utf-8"]
+
+
+def test_services_without_instances_keep_their_series_and_each_counts_as_a_trouble(ctl, daemon):
+    daemon.backend.troubles = outages(50)
+    _, out, _ = ctl("metrics")
+    assert 'gossipd_troubles{cause="outage"} 50\n' in out and out.count('state="up"} 0\n') == 50

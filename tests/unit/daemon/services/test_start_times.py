@@ -20,7 +20,11 @@ class Cluster:
 
     def __init__(self):
         self.now = 0.0
-        self.node = SimpleNamespace(name="me")
+        self.unlisted = []
+        serf = SimpleNamespace(missed_departures=SimpleNamespace(preview=lambda now: self.unlisted))
+        self.node = SimpleNamespace(
+            name="me", is_adding_members=False, serf=serf, members=lambda: self.members.values()
+        )
         self.members = {}
         self.change("a", UP)
         self.change("b", UP)
@@ -122,3 +126,9 @@ def test_each_state_of_each_instance_has_its_own_start():
     cluster.now = 20
     cluster.listener(MemberEvent(MEMBER_UPDATE, [cluster.members[name] for name in "ab"]))
     assert dict(cluster.starts(at=25)) == {"drained": 20, "service": 20}
+
+
+def test_an_outage_is_known_right_after_a_restart_and_dates_from_the_leave():
+    cluster = Cluster()
+    cluster.unlisted = [a_member("c", 1, "left", tags={"service:db": UP, "service:cache": UP}, since=-50.0)]
+    assert cluster.starts(1) == [("outage", -50.0)]

@@ -793,3 +793,16 @@ def test_members_that_saw_the_same_failure_start_to_reconnect_at_different_times
         bench.serf.advance(bench.now + 0.25, bench.out)  # The rejoiner finds nothing to search for.
         deadlines.add(bench.serf.next_deadline())
     assert len(deadlines) == 3 and max(deadlines) < bench.now + bench.config.reconnect_interval_s
+
+
+def test_the_last_member_with_a_service_stays_listed_after_its_leave_until_another_has_the_service():
+    bench = SerfBench(tombstone_timeout_s=10.0, reap_interval_s=1.0)
+    for name in "ab":
+        bench.member_joins(name, {"service:db": "5432"})
+        bench.receive_message(leave(3, name))
+        bench.member_goes_down(name)
+    bench.run_until(bench.now + 20)
+    assert (bench.status("a"), bench.status("b")) == ("", "left")
+    bench.member_joins("c", {"service:db": "5432"})
+    bench.run_until(bench.now + 2)
+    assert bench.status("b") == ""

@@ -141,3 +141,7 @@ def test_the_line_names_causes_before_their_consequences():
         "1 service is down as a result: db",
         "web1: s0 is down",
     ]
+
+
+def test_a_planned_outage_is_a_warning():
+    assert level_of(a_report(trouble_record("outage", ["db1"]) | {"Planned": True}), TOLERANT) is WARNING

@@ -93,6 +93,7 @@ def test_the_status_as_json_has_the_values_of_the_daemon(ctl, daemon):
         "since": "2027-01-15T07:59:35.000Z",
         "reason": "gossipd is not running",
         "advice": "on web2, run: systemctl start gossipd",
+        "planned": False,
     }
     assert groups[0] == {
         "services_down": [],

@@ -213,10 +213,10 @@ def test_a_member_has_only_its_latest_eight_episodes():
     [
         (["80", "80:down"], {"up": 1, "down": 1}, False),
         (["80:drained", "80:down"], {"drained": 1, "down": 1}, True),
-        (["80:drained", "80:drained"], {"drained": 2}, False),
+        (["80:drained", "80:drained"], {"drained": 2}, True),
     ],
 )
-def test_a_service_is_out_if_no_instance_is_up_unless_all_are_drained(tags, counts, is_out):
+def test_a_service_is_out_if_no_instance_is_up(tags, counts, is_out):
     found = sent(member(name, Tags={"service:web": tag}) for name, tag in zip("ab", tags, strict=True))
     empty = {"up": 0, "down": 0, "drained": 0, "failed": 0}
     assert found["services"] == [{"name": "web", "total": 2, "is_out": is_out} | empty | counts]
