@@ -11,7 +11,15 @@ from dataclasses import dataclass
 from enum import Enum
 
 from gossipd.core.addresses import Address, format_address
-from gossipd.core.wire.reasons import CLOSED, KEY_REASONS, OTHER_CLUSTER, RESET, SERF_ERROR_TEXTS, WRONG_LABEL
+from gossipd.core.wire.reasons import (
+    CLOSED,
+    KEY_REASONS,
+    OTHER_CLUSTER,
+    RESET,
+    SERF_ERROR_TEXTS,
+    TRUNCATED,
+    WRONG_LABEL,
+)
 from gossipd.errors import WireError
 
 PEER_TEXT_MAX = 200  # An error message from a peer is cut to this many characters.
@@ -83,6 +91,11 @@ class ExchangeFailure:
     def is_key_mismatch(self) -> bool:
         """True if the two nodes have different encryption keys, or only one of them has a key."""
         return self.reason in KEY_REASONS
+
+    @property
+    def is_cut(self) -> bool:
+        """True if the connection was established, but stalled or ended before the whole reply had arrived."""
+        return self.kind is FailureKind.READ_TIMEOUT or self.reason in (RESET, CLOSED, TRUNCATED)
 
     @property
     def is_silence(self) -> bool:

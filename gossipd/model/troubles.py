@@ -29,6 +29,7 @@ class TroubleCause(StrEnum):
     ADDRESS = "address"
     ADVERTISE = "advertise"
     CHECK = "check"
+    CLOCK = "clock"
     CRASH = "crash"
     DISK = "disk"
     DOWN = "down"
@@ -65,6 +66,7 @@ class TroubleCause(StrEnum):
     UNKNOWN = "unknown"
     UNLISTED = "unlisted"
     UNREACHABLE = "unreachable"
+    UNREACHED_SEED = "unreached seed"
 
 
 class CauseTraits(NamedTuple):
@@ -81,6 +83,8 @@ class CauseTraits(NamedTuple):
     concerns_service: bool = False
     may_be_gone: bool = False
     """Nothing shows that the members still run."""
+    may_be_load: bool = False
+    """A test can find this cause from timeouts alone, which a shortage of CPU at either end produces too."""
     is_logged: bool = True
     """The daemon logs the start and the end of the trouble. Most others are logged already, as member events."""
     is_shared: bool = True
@@ -103,26 +107,29 @@ CAUSES: dict[str, CauseTraits] = {
         cuts_off=True, prevents_joining=True, common_reason="running, but not responding at their advertised addresses"
     ),
     TroubleCause.CHECK: CauseTraits(concerns_service=True),
+    TroubleCause.CLOCK: CauseTraits(common_reason="their clocks are wrong, so signed commands may be refused"),
     TroubleCause.CRASH: CauseTraits(may_be_gone=True, is_logged=False, common_reason="gossipd is not running"),
     TroubleCause.DISK: CauseTraits(),
-    TroubleCause.DOWN: CauseTraits(may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN),
+    TroubleCause.DOWN: CauseTraits(may_be_load=True, may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN),
     TroubleCause.DRAINED: CauseTraits(is_harmless=True, concerns_service=True, is_logged=False),
     TroubleCause.FLAPPING: CauseTraits(common_reason="have stopped responding repeatedly"),
     TroubleCause.HANDLER: CauseTraits(),
     TroubleCause.ISOLATED: CauseTraits(cuts_off=True, prevents_joining=True, is_logged=False),
     TroubleCause.KEY: CauseTraits(prevents_joining=True),
     TroubleCause.LEFT_OUT: CauseTraits(is_harmless=True, is_shared=False),
-    TroubleCause.LOSS: CauseTraits(common_reason="packets are lost"),
+    TroubleCause.LOSS: CauseTraits(may_be_load=True, common_reason="packets are lost"),
     TroubleCause.MISSING: CauseTraits(may_be_gone=True),
     TroubleCause.NAME: CauseTraits(common_reason="other machines use the same names"),
     TroubleCause.OUTAGE: CauseTraits(
         concerns_service=True, is_logged=False, common_reason="{service} is down; no instance is up"
     ),
-    TroubleCause.OVERLOAD: CauseTraits(common_reason="gossipd is overloaded or stalls"),
+    TroubleCause.OVERLOAD: CauseTraits(may_be_load=True, common_reason="gossipd is overloaded or stalls"),
     TroubleCause.OWN_FIREWALL: CauseTraits(cuts_off=True, prevents_joining=True),
     TroubleCause.OWN_KEY: CauseTraits(cuts_off=True, prevents_joining=True),
     TroubleCause.OWN_OVERLOAD: CauseTraits(),
-    TroubleCause.PACKET_SIZE: CauseTraits(common_reason="small packets arrive, but large ones do not"),
+    TroubleCause.PACKET_SIZE: CauseTraits(
+        may_be_load=True, common_reason="small packets arrive, but large ones do not"
+    ),
     TroubleCause.REJECTED: CauseTraits(cuts_off=True, prevents_joining=True),
     TroubleCause.RENAMED: CauseTraits(may_be_gone=True, common_reason="their addresses now belong to other members"),
     TroubleCause.RESOURCES: CauseTraits(),
@@ -130,19 +137,20 @@ CAUSES: dict[str, CauseTraits] = {
     TroubleCause.SEEDS: CauseTraits(is_searching=True, is_logged=False),
     TroubleCause.SERVICE: CauseTraits(concerns_service=True, is_logged=False, common_reason="{service} is down"),
     TroubleCause.SETTINGS: CauseTraits(),
-    TroubleCause.SLOW: CauseTraits(common_reason="round trips take longer than the probe timeout"),
+    TroubleCause.SLOW: CauseTraits(may_be_load=True, common_reason="round trips take longer than the probe timeout"),
     TroubleCause.SPLIT: CauseTraits(may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN),
     TroubleCause.STARTING: CauseTraits(is_searching=True, is_logged=False),
     TroubleCause.STRANGER: CauseTraits(is_harmless=True),
     TroubleCause.SUBSYSTEM: CauseTraits(),
-    TroubleCause.TCP: CauseTraits(common_reason="UDP works, but TCP does not"),
-    TroubleCause.UDP_HERE: CauseTraits(),
-    TroubleCause.UDP_THERE: CauseTraits(),
-    TroubleCause.UNKNOWN: CauseTraits(is_logged=False),
+    TroubleCause.TCP: CauseTraits(may_be_load=True, common_reason="UDP works, but TCP does not"),
+    TroubleCause.UDP_HERE: CauseTraits(may_be_load=True),
+    TroubleCause.UDP_THERE: CauseTraits(may_be_load=True),
+    TroubleCause.UNKNOWN: CauseTraits(may_be_load=True, is_logged=False),
     TroubleCause.UNLISTED: CauseTraits(cuts_off=True, prevents_joining=True),
     TroubleCause.UNREACHABLE: CauseTraits(
-        cuts_off=True, prevents_joining=True, common_reason="cannot be reached at their addresses"
+        may_be_load=True, cuts_off=True, prevents_joining=True, common_reason="cannot be reached at their addresses"
     ),
+    TroubleCause.UNREACHED_SEED: CauseTraits(is_harmless=True, is_logged=False),
 }
 
 

@@ -40,6 +40,8 @@ SAMPLE = (
     "wrong-key",
     "no-key",
     "handler-fails",
+    "service-shut-down",
+    "signers-removed",
 )
 # The machine whose name is cloned does not report that yet, which the table counts as silent.
 NOT_ASKED = {"cloned-machine": ("g3",)}

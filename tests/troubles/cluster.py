@@ -15,6 +15,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -30,6 +31,7 @@ SERF = "s1"
 MEMBERS = (*DAEMONS, SERF)
 SPARE = "spare"  # a machine without an agent
 GATEWAY = "gateway"
+RUN_DAEMON = "import runpy; runpy.run_module('gossipd', run_name='__main__')"
 
 
 def endpoint(host: str, port: int) -> str:
@@ -39,13 +41,23 @@ def endpoint(host: str, port: int) -> str:
 class Daemon(Gossipd):
     """A gossipd that runs the code in `checkout`, and takes all its settings from a file."""
 
+    prelude = ""  # Python code that runs first, for faults that a namespace cannot have, such as a wrong clock.
+
     def __init__(self, name: str, machine: Namespace, directory: Path, checkout: Path) -> None:
         super().__init__(name, machine.host, directory, machine.inside)
         self._in_checkout = ["env", "-C", str(checkout)]  # Python looks for modules in the working directory first.
         self.gossipctl = [*self._in_checkout, *GOSSIPCTL]
 
     def argv(self, join: Iterable[str]) -> list[str]:
-        return [*self._in_checkout, sys.executable, "-m", "gossipd", "--config", str(self.config)]
+        program = ["-c", f"{self.prelude}\n{RUN_DAEMON}"] if self.prelude else ["-m", "gossipd"]
+        return [
+            *self._in_checkout,
+            f"STATE_DIRECTORY={self.directory}",
+            sys.executable,
+            *program,
+            "--config",
+            str(self.config),
+        ]
 
     def ctl(self, *words: str, payload: str = "") -> tuple[int, str, str]:
         done = subprocess.run(
@@ -81,6 +93,7 @@ class Cluster(Network):
         # A repeated action does not run while this lock is held, so that no daemon is killed while it is asked.
         self.steady = threading.Lock()
         self._checkout = checkout
+        self.limits = lab.keep(ExitStack())  # Closing this lifts the limits of control groups.
         self._iptables = "ip6tables" if ipv6 else "iptables"
         self._paused: set[str] = set()
         self._stop_repeating = threading.Event()
@@ -103,6 +116,8 @@ class Cluster(Network):
         advertise: str = "",
         handler: Mapping[str, Any] | None = None,
         namespace: Namespace | None = None,
+        seeds: Sequence[str] = ("g1", SERF),
+        prelude: str = "",
     ) -> None:
         """Replace the daemon of `machine`, which must not be running. The first of `keys` is the one that encrypts.
 
@@ -110,10 +125,11 @@ class Cluster(Network):
         """
         directory = self._write_keyring(machine, keys).parent
         daemon = Daemon(name or machine, namespace or self[machine], directory, self._checkout)
+        daemon.prelude = prelude
         settings = {
             "node": {"name": daemon.name},
             "network": {"bind": endpoint("::", self.port), "advertise": advertise},
-            "join": {"seeds": [endpoint(self[seed].host, self.port) for seed in ("g1", SERF)]},
+            "join": {"seeds": [endpoint(self[seed].host, self.port) for seed in seeds]},
             "rpc": {"socket": str(daemon.socket)},
             "encryption": {"keyring_file": str(directory / "keyring")},
             "snapshot": {"path": str(directory / "snapshot")},

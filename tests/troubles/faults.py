@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import signal
+import subprocess
 from collections.abc import Sequence
 from itertools import count
 from pathlib import Path
 
 from tests.support.netns import Namespace
 from tests.support.processes import wait_until
+from tests.troubles.cgroups import limited
 from tests.troubles.cluster import DAEMONS, KEY, MEMBERS, NEW_KEY, SERF, SPARE, Cluster
 
 PRIVATE_HOST, ROUTER_HOST = "192.168.77.2", "192.168.77.1"
@@ -19,6 +22,7 @@ CRASH_LOOP_S = 4.0  # In a crash loop, the daemon runs for this long and is then
 RESTART_S = 2.0  # RestartSec of the packaged service
 PAUSE_S = 10.0
 EVENT_INTERVAL_S = 3.0
+CLOCK_AHEAD = "import time; real = time.time; time.time = lambda: real() + 900"
 
 # Addresses
 
@@ -134,6 +138,15 @@ def close_udp_between_two(cluster: Cluster) -> None:
         cluster.firewall(one, f"INPUT -s {cluster[other].host} -p udp -j DROP")
 
 
+def cut_long_connections(cluster: Cluster) -> None:
+    """Give the members the tags of a real cluster, and let g3 drop connections that have carried more than a ping."""
+    for machine in MEMBERS:
+        cluster.agents[machine].set_tags({"notes": os.urandom(200).hex()})
+    cluster.firewall(
+        "g3", "INPUT -p tcp -m connbytes --connbytes 1500: --connbytes-dir both --connbytes-mode bytes -j DROP"
+    )
+
+
 def lose_packets(cluster: Cluster, share: float, machines: Sequence[str] = ("g3",)) -> None:
     """Drop this share of the packets to and from these machines.
 
@@ -189,6 +202,78 @@ def rename_clone(cluster: Cluster) -> None:
 def leave(cluster: Cluster) -> None:
     cluster.gossipctl("g3", "leave")
     cluster.stop("g3")
+
+
+def limit(cluster: Cluster, controller: str, value: int) -> None:
+    cluster.limits.enter_context(limited(cluster.agents["g3"].pid, controller, value))
+
+
+def forbid_processes(cluster: Cluster) -> None:
+    limit(cluster, "pids", 1)
+    break_handler(cluster)
+
+
+def allow_processes(cluster: Cluster) -> None:
+    cluster.limits.close()
+    repair_handler(cluster)
+
+
+def cut_power_twice(cluster: Cluster) -> None:
+    """Kill g3 twice, and date its files before the boot each time."""
+    for _ in range(2):
+        record = cluster.agents["g3"].directory / "snapshot.running"
+        wait_until(lambda record=record: record.stat().st_mtime > 0, "the start is recorded")
+        cluster.agents["g3"].kill()
+        os.utime(record, (0, 0))
+        cluster.start("g3")
+
+
+# Services, seeds and signatures
+
+
+def offer_database(cluster: Cluster) -> None:
+    cluster.agents["g3"].set_tags({"service:db": "5432"})
+    for machine in DAEMONS:
+        wait_until(lambda machine=machine: cluster.agents[machine].members()["g3"].tags, "the service is known")
+
+
+def drain_database(cluster: Cluster) -> None:
+    offer_database(cluster)
+    cluster.agents["g3"].set_tags({"drain": "yes"})
+
+
+def shut_database_down(cluster: Cluster) -> None:
+    """Shut g3 down as systemd does, and restart another member, which must still know of it."""
+    offer_database(cluster)
+    cluster.agents["g3"].signal(signal.SIGINT)
+    cluster.agents["g3"].wait_for_exit()
+    cluster.restart("g2")
+
+
+def start_second_half(cluster: Cluster) -> None:
+    cluster.split("g2", "g3")
+    for machine in ("g2", "g3"):
+        cluster.configure(machine, seeds=("g1", "g2"))
+        cluster.start(machine)
+
+
+def signers_file(cluster: Cluster) -> Path:
+    return cluster.lab.directory / "signer.pub"
+
+
+def create_signer(cluster: Cluster) -> None:
+    key = signers_file(cluster).with_suffix("")
+    key.unlink(missing_ok=True)
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
+
+
+def signed_handler(cluster: Cluster) -> dict[str, object]:
+    return {"on": ["query:exec"], "run": "sh", "signers": str(signers_file(cluster))}
+
+
+def accept_signed_commands(cluster: Cluster) -> None:
+    create_signer(cluster)
+    cluster.configure("g3", handler=signed_handler(cluster))
 
 
 # Keys

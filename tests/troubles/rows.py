@@ -70,6 +70,11 @@ def optional(expected: Expected) -> dict[str, Expectation]:
     return {observer: replace(one, optional=True) for observer, one in expected.items()}
 
 
+def saying(words: str, expected: Expected) -> dict[str, Expectation]:
+    """Require `words` from the observers that must report the fault."""
+    return {observer: one if one.optional else replace(one, words=words) for observer, one in expected.items()}
+
+
 def firewall(name: str, rule: str, expected: Expected) -> Row:
     """Return a row whose fault is one rule in the firewall of g3."""
     return Row(name, lambda cluster: cluster.firewall("g3", rule), Cluster.open_firewalls, expected)
@@ -188,8 +193,9 @@ FIREWALLS = [
         "udp-pair",
         faults.close_udp_between_two,
         Cluster.open_firewalls,
-        between("g2", "g3", dict.fromkeys(("g2", "g3"), (Cause.UDP_HERE, Cause.UDP_THERE))),
+        saying("the path", between("g2", "g3", dict.fromkeys(("g2", "g3"), (Cause.UDP_HERE, Cause.UDP_THERE)))),
     ),
+    Row("long-connections", faults.cut_long_connections, Cluster.open_firewalls, CLOSED_TO_ALL["tcp"]),
     *rejections(),
     Row(
         "ipv6-reject-admin-both-all",
@@ -231,7 +237,42 @@ LINKS = [
 # The pause is over when the questions begin. The others may mention it, and g3 must while it is recent.
 AFTER_PAUSE = all_blame("g3", [Cause.FLAPPING, Cause.OWN_OVERLOAD])
 
+# A throttled daemon may still pass all tests, and then all is well.
+THROTTLED = optional(all_blame("g3", [Cause.OVERLOAD, Cause.OWN_OVERLOAD], [Cause.FLAPPING]))
+POWER_CUTS = saying("losing power", all_blame("g3", [Cause.FLAPPING]))
+
 PROCESSES = [
+    *(
+        Row(
+            f"throttled-{percent}",
+            partial(faults.limit, controller="cpu", value=round(100 / percent)),
+            lambda cluster: cluster.limits.close(),
+            THROTTLED,
+            after_repair=Expectation(["g3"], vague=[Cause.FLAPPING, Cause.OVERLOAD]),
+        )
+        for percent in (0.5, 1, 2)
+    ),
+    Row(
+        "no-more-processes",
+        faults.forbid_processes,
+        faults.allow_processes,
+        saying("no more processes", all_blame("g3", [Cause.RESOURCES], [Cause.HANDLER])),
+        prepare=faults.add_failing_handler,
+    ),
+    Row(
+        "failed-restart",
+        lambda cluster: cluster.stop("g3"),
+        lambda cluster: cluster.start("g3"),
+        saying("journalctl", all_blame("g3", [Cause.CRASH])),
+    ),
+    Row("two-power-cuts", faults.cut_power_twice, expected=optional(POWER_CUTS), early=POWER_CUTS),
+    Row(
+        "socket-removed",
+        lambda cluster: cluster.agents["g3"].socket.unlink(),
+        lambda cluster: cluster.restart("g3"),
+        saying("systemctl restart", all_blame("g3", [Cause.SUBSYSTEM])),
+        not_asked=("g3",),
+    ),
     Row(
         "crash",
         lambda cluster: cluster.agents["g3"].kill(),
@@ -347,7 +388,48 @@ HANDLERS = [
     Row("stale-file", faults.make_file_stale, faults.repair_template, BAD_HANDLER, prepare=faults.add_render_handler),
 ]
 
+FEATURES = [
+    Row(
+        "service-drained",
+        faults.drain_database,
+        lambda cluster: cluster.agents["g3"].set_tags({}, ["service:db"]),
+        all_blame("g3", [Cause.OUTAGE]),
+    ),
+    Row(
+        "service-shut-down",
+        faults.shut_database_down,
+        lambda cluster: cluster.gossipctl("g1", "forget", "g3"),
+        all_blame("g3", [Cause.OUTAGE]),
+        gone=("g3",),
+        members_after_repair=len(MEMBERS) - 1,
+    ),
+    # Nothing tells g1 that the other half exists.
+    Row(
+        "two-halves",
+        faults.start_second_half,
+        Cluster.unite,
+        {name: Expectation([name], [Cause.UNREACHED_SEED]) for name in ("g2", "g3")},
+        newcomers=("g2", "g3"),
+        members=2,
+    ),
+    Row(
+        "wrong-clock",
+        lambda cluster: cluster.restart("g3", handler=faults.signed_handler(cluster), prelude=faults.CLOCK_AHEAD),
+        lambda cluster: cluster.restart("g3", handler=faults.signed_handler(cluster)),
+        all_blame("g3", [Cause.CLOCK]),
+        prepare=faults.accept_signed_commands,
+    ),
+    Row(
+        "signers-removed",
+        lambda cluster: faults.signers_file(cluster).unlink(),
+        faults.create_signer,
+        BAD_HANDLER,
+        prepare=faults.accept_signed_commands,
+    ),
+]
+
 HARMLESS = [
+    Row("unused-clock", lambda cluster: cluster.restart("g3", prelude=faults.CLOCK_AHEAD)),
     Row("healthy"),
     Row("ipv6-healthy", ipv6=True),
     Row("other-port", port=OTHER_PORT),
@@ -371,4 +453,4 @@ HARMLESS = [
     ),
 ]
 
-ROWS = {row.name: row for row in (*ADDRESSES, *FIREWALLS, *LINKS, *PROCESSES, *KEYS, *HANDLERS, *HARMLESS)}
+ROWS = {row.name: row for row in (*ADDRESSES, *FIREWALLS, *LINKS, *PROCESSES, *KEYS, *HANDLERS, *FEATURES, *HARMLESS)}

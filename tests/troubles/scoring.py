@@ -5,7 +5,8 @@ lists none. The answer gets the first score that applies:
 
 wrong   A trouble blames a healthy machine, or has a cause that the expectation lists neither as right nor as vague.
         Or its advice is `gossipctl forget` for a machine that runs, or names a gossip port that is not in use. Or the
-        answer has no trouble but a wrong number of members, where nothing is at fault.
+        answer has no trouble but a wrong number of members, where nothing is at fault. Or it has the right cause, but
+        lacks the words without which its advice cannot work.
 right   A trouble has one of the right causes. An answer without a trouble is right if nothing is at fault, or if the
         fault does not concern this observer, as for the third member when two cannot reach each other.
 vague   The troubles blame the right machine and say nothing false, but do not lead to the fault. `unknown` is always
@@ -46,6 +47,7 @@ class Expectation:
     right: Collection[TroubleCause] = ()
     vague: Collection[TroubleCause] = ()  # causes that are true, but only a part or a symptom of the fault
     optional: bool = False  # True if "all is well" is right too
+    words: str = ""  # what the reason or the advice of a trouble with a right cause must contain
 
 
 @dataclass(frozen=True)
@@ -66,7 +68,9 @@ def score(status: Mapping[str, Any] | None, observer: str, expected: Expectation
     for trouble in troubles:
         if mistake := _mistake(trouble, observer, expected, facts):
             return Score.WRONG, mistake
-    if any(trouble["cause"] in expected.right for trouble in troubles):
+    if texts := [f"{one['reason']} {one['advice']}" for one in troubles if one["cause"] in expected.right]:
+        if not any(expected.words in text for text in texts):
+            return Score.WRONG, f"does not say {expected.words!r}"
         return Score.RIGHT, ""
     wanted = " or ".join(expected.right) or "no trouble"
     if troubles:

@@ -116,6 +116,10 @@ class ProbeHistory:
         """Return True if a stall of this process ended less than `AFTER_STALL_S` ago."""
         return now < self.stall_ends[-1] + AFTER_STALL_S
 
+    def is_short_of_cpu(self, now: float) -> bool:
+        """Return True if responses may be waiting to be read, so that a timeout says nothing about the network."""
+        return self.is_behind or self.has_just_stalled(now)
+
     def add(self, name: str, result: ProbeResult, now: float) -> None:
         """Record the result of a probe of the member `name`. Failures shortly after a stall are ignored."""
         recent = self.recent.get(name)

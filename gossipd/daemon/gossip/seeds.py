@@ -124,6 +124,20 @@ class Seeds:
         """Return "SEED (error)" for each seed that cannot be resolved or joined."""
         return [f"{text} ({error})" for text, seed in self._seeds.items() if (error := self._error(seed))]
 
+    def unreached(self) -> list[str]:
+        """Return "SEED (error)" for each failing seed that has never been joined, and is no departed member."""
+        errors = {seed: error for seed in self._seeds.values() if (error := self._error(seed))}
+        departed = {entry.address for entry in self._engine.node.departures} if errors else set()
+
+        def is_unreached(seed: Seed) -> bool:
+            unknown = [
+                address not in departed and seed.source.addresses[address].departures_at_success < 0
+                for address in self._rejoiner.vacant_addresses(seed.source)
+            ]
+            return all(unknown) if seed.is_host else any(unknown) or bool(seed.lookup_errors)
+
+        return [f"{seed.text} ({error})" for seed, error in errors.items() if is_unreached(seed)]
+
     def is_resolving(self) -> bool:
         """Return True if the first look-up of some seed has not finished."""
         return any(not seed.next_lookup for seed in self._seeds.values())

@@ -34,6 +34,10 @@ _RESTART = advise("run:", command("journalctl -eu gossipd; systemctl restart gos
 _SHORTAGES = {
     errno.EMFILE: ("gossipd has no free file descriptors", "prlimit -n -p {pid}; ls -l /proc/{pid}/fd"),
     errno.ENFILE: ("the machine has no free file descriptors", "sysctl fs.file-nr"),
+    errno.EAGAIN: (
+        "gossipd may start no more processes or threads",
+        "systemctl show -p TasksCurrent -p TasksMax gossipd; prlimit -u -p {pid}",
+    ),
     errno.ENOMEM: ("gossipd cannot allocate memory", "free -h; systemctl status gossipd"),
 }
 
@@ -51,6 +55,7 @@ class Fault:
     advice: Advice
     services: tuple[str, ...] = ()
     is_shared: bool = True  # If False, other members do not learn of the fault, whatever its cause.
+    may_be_load: bool = False  # The fault is a timeout, which proves nothing while the daemon is short of CPU.
 
 
 @dataclass(slots=True)
@@ -73,14 +78,16 @@ class Faults:
         self._recurrences: dict[Hashable, list[float]] = {}
         self._polls: list[Callable[[], None]] = []
 
-    def report(self, key: Hashable, fault: Fault, *, after_s: float = 0.0, for_s: float = inf) -> None:
+    def report(
+        self, key: Hashable, fault: Fault, *, after_s: float = 0.0, for_s: float = inf, age_s: float = 0.0
+    ) -> None:
         """Record a fault that lasts until `clear`, or for `for_s` from now. It is shown once it is `after_s` old.
 
-        A repeated report replaces the wording and keeps the start.
+        The fault began `age_s` ago. A repeated report replaces the wording and keeps the start.
         """
         now = self._clock()
         previous = self._entries.get(key)
-        since = previous.since if previous and now < previous.shown_until else now
+        since = previous.since if previous and now < previous.shown_until else now - age_s
         self._entries[key] = _Entry(fault, since, since + after_s, now + for_s)
 
     def clear(self, key: Hashable) -> None:
@@ -110,7 +117,7 @@ class Faults:
         """Call `poll` whenever the faults are read, which is at least every few seconds. It must be quick."""
         self._polls.append(poll)
 
-    def troubles(self, shared_only: bool = False) -> list[Trouble]:
+    def troubles(self, shared_only: bool = False, is_short_of_cpu: bool = False) -> list[Trouble]:
         """Run the checks, and return a trouble for each current fault. Identical faults yield only one."""
         for poll in self._polls:
             with self._guard:
@@ -119,6 +126,8 @@ class Faults:
         self._entries = {key: entry for key, entry in self._entries.items() if now < entry.shown_until}
         starts: dict[Fault, float] = {}
         for entry in self._entries.values():
+            if is_short_of_cpu and entry.fault.may_be_load:
+                continue
             if entry.shown_from <= now and (entry.fault.is_shared or not shared_only):
                 starts.setdefault(entry.fault, entry.since)
         return [
@@ -133,7 +142,7 @@ def quiet_time_s(moments: Sequence[float]) -> float:
 
 
 def shortage_fault(error: BaseException) -> Fault | None:
-    """Return the fault for an error that means that file descriptors or memory have run out, and otherwise None."""
+    """Return the fault for an error that means that descriptors, memory or processes have run out, or else None."""
     number = error.errno if isinstance(error, OSError) else None
     if isinstance(error, MemoryError):
         number = errno.ENOMEM

@@ -16,7 +16,8 @@ from time import localtime, strftime
 import trio
 
 from gossipd.core.addresses import Address, format_address
-from gossipd.core.failures import JoinFailure
+from gossipd.core.diagnosis.paths.messages import ClockReading
+from gossipd.core.failures import FailureKind, JoinFailure
 from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.seeds import Seeds
@@ -32,6 +33,9 @@ TROUBLES_SHOWN = 3  # The status line names at most this many troubles.
 STARTING_MAX_S = 15.0  # After searching in vain for this long, a node reports that even if attempts are still running.
 DISCOVERY_START_S = 3.0  # A node that mDNS has led to no other node in this time is taken to be the first one.
 
+_SEED_ADVICE = advise(
+    "if gossipd should run there, check that it does, and the firewalls on the way; otherwise remove the seed"
+)
 _BROADCASTS_DROPPED = Fault(
     TroubleCause.RESOURCES,
     "events or queries are dropped, because they are sent faster than gossip can spread them",
@@ -77,6 +81,9 @@ class Health:
         alone = self._alone_trouble(now)
         if alone and not any(traits_of(trouble.cause).prevents_joining for trouble in troubles):
             troubles.append(alone)
+        if engine.node.member_count() > 1 and (seeds := self._seeds.unreached()):
+            reason = f"has not reached {first_few(seeds)} of join.seeds, so a part of the cluster may be missing"
+            troubles.append(Trouble(TroubleCause.UNREACHED_SEED, (), now, reason, _SEED_ADVICE))
         troubles = self._with_start_times(_without_symptoms_of_shortages(troubles), now)
         with engine.guard:
             troubles += self._service_troubles()
@@ -96,9 +103,13 @@ class Health:
             trouble for _, trouble in sorted(ranked, key=lambda entry: entry[0]) if traits_of(trouble.cause).is_shared
         ]
 
+    def clock_reading(self, now: float) -> ClockReading:
+        """Return this machine's wall clock at the monotonic time `now`."""
+        return ClockReading(self._engine.wall(now), any(handler.signers for handler in self._settings.config.handlers))
+
     def _local_troubles(self, now: float, shared_only: bool = False) -> list[Trouble]:
         """Return the faults of the subsystems, and the troubles with this machine's name, settings and address."""
-        troubles = self._engine.faults.troubles(shared_only)
+        troubles = self._engine.faults.troubles(shared_only, self._engine.node.diagnosis.is_short_of_cpu(now))
         if conflict := self._engine.node.name_conflict:
             advice = advise(
                 "stop the other node, or run:", command("hostnamectl set-hostname NAME; systemctl restart gossipd")
@@ -152,7 +163,7 @@ class Health:
             advice = advise("to wait for it, run:", command("gossipctl status --wait 30s"))
             return Trouble(TroubleCause.STARTING, (), now, reason, advice)
         reason = f"alone, cannot join {first_few(failures) or f'{targets} (no response yet)'}"
-        return Trouble(TroubleCause.SEEDS, (), now, reason, self._join_advice([*searched]))
+        return Trouble(TroubleCause.SEEDS, (), now, reason, self._join_advice(searched))
 
     def _describe_failures(self, searched: dict[Address, JoinFailure | None]) -> list[str]:
         """Return "TARGET (error)" for each failing seed or, without any, for each other address that has failed."""
@@ -163,10 +174,12 @@ class Health:
             if failure is not None
         ]
 
-    def _join_advice(self, addresses: Sequence[Address]) -> Advice:
+    def _join_advice(self, addresses: dict[Address, JoinFailure | None]) -> Advice:
         """Return what to check if these addresses cannot be joined. Without any, no seed could be resolved."""
         if not addresses:
             return advise("check join.seeds, and that this machine can resolve them")
+        if all(failure and failure.cause.kind is FailureKind.READ_TIMEOUT for failure in addresses.values()):
+            return advise("the port is open, so gossipd is stuck there, or a firewall or a wrong MTU drops the data")
         ports = first_few([str(port) for port in sorted({port for _, port in addresses})])
         seeds = "join.seeds, " if self._settings.config.join.seeds else ""
         return advise(

@@ -16,14 +16,13 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.launch.launcher import Launcher
 from gossipd.daemon.net.sockets import Connect
 from gossipd.daemon.settings.settings import Settings
+from gossipd.daemon.system.boot import booted_at
 from gossipd.daemon.system.threads import import_in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.model.services.tags import with_states_from
 
 if TYPE_CHECKING:
     from gossipd.daemon.services.checker import Checker
-
-CREATED_AT_BOOT = "/run/systemd/inaccessible"  # systemd fills this directory when it starts, and never changes it.
 
 
 class CheckSupervisor:
@@ -63,14 +62,6 @@ class CheckSupervisor:
             tasks.cancel_scope.cancel()
 
 
-def _booted_at() -> float:
-    """Return the Unix time of the last boot. The kernel's clock does not show that of a container."""
-    booted_at = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
-    with suppress(OSError):
-        return max(booted_at, os.stat(CREATED_AT_BOOT).st_mtime)
-    return booted_at
-
-
 def initial_managed_tags(config: Config, name: str, restored: RestoredState | None, path: str) -> dict[str, str]:
     """Return the tags for services and `once` handlers with which the node `name` starts.
 
@@ -80,6 +71,6 @@ def initial_managed_tags(config: Config, name: str, restored: RestoredState | No
     managed = config.managed_tags()
     if restored and config.services and not restored.is_from_other_node(name):
         with suppress(OSError):
-            if _booted_at() < os.stat(path).st_mtime <= time.time():
+            if booted_at() < os.stat(path).st_mtime <= time.time():
                 return with_states_from(managed, decode_tags(restored.tags.get(name, b"")))
     return managed

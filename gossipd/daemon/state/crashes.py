@@ -2,7 +2,8 @@
 
 The file lies next to the snapshot, whose lock also protects it. A daemon writes it at its start, and removes it as soon
 as it begins to stop or leave. A daemon that finds the file therefore follows one that crashed, was killed or lost
-power. The file holds the Unix times of the recent starts at which that was the case, as a JSON array.
+power. The file holds the Unix times of the recent starts at which that was the case, as a JSON array. A time is
+negative if the machine has booted since the start before it, so that gossipd is not to blame.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import RECURRENCE_WINDOW_S, RECURRENCES_KEPT, Fault, quiet_time_s
 from gossipd.daemon.state.files import read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
+from gossipd.daemon.system.boot import booted_at
 from gossipd.daemon.system.threads import in_thread
 from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
@@ -29,6 +31,11 @@ CRASH_LOOP = Fault(
     TroubleCause.FLAPPING,
     "gossipd keeps ending unexpectedly and being restarted",
     advise("to find out what ends it, run:", command("journalctl -eu gossipd; journalctl -ek")),
+)
+RESET_LOOP = Fault(
+    TroubleCause.FLAPPING,
+    "the machine keeps losing power or being reset",
+    advise("check its power supply, hypervisor and kernel; run:", command("journalctl -e -b -1")),
 )
 
 log = logging.getLogger("gossipd.state")
@@ -62,10 +69,15 @@ class CrashRecord:
 
     def _report(self, restarts: list[float]) -> None:
         """Log that the previous daemon ended unexpectedly if it did, and report a fault if that keeps happening."""
-        if restarts:
-            log.warning("the previous gossipd process ended unexpectedly recent_restarts=%d", len(restarts))
-        if len(restarts) >= RESTARTS_MIN:
-            self._engine.faults.report(self, CRASH_LOOP, for_s=quiet_time_s(restarts))
+        if not restarts:
+            return
+        was_reset = restarts[-1] < 0
+        alike = [abs(at) for at in restarts if (at < 0) == was_reset]
+        how = "with the machine" if was_reset else "unexpectedly"
+        log.warning("the previous gossipd process ended %s recent_restarts=%d", how, len(alike))
+        if len(alike) >= RESTARTS_MIN:
+            fault = RESET_LOOP if was_reset else CRASH_LOOP
+            self._engine.faults.report(self, fault, for_s=quiet_time_s(alike), age_s=alike[-1] - alike[0])
 
     def _record_start(self, wall_time: float) -> list[float]:
         """Write the file, and return the times of the recent unexpected restarts, with this one. Raises OSError."""
@@ -73,8 +85,9 @@ class CrashRecord:
             previous = read_small_file(self._path)
             restarts = []
             if previous is not None:
-                recent = [at for at in _parse(previous) if wall_time - RECURRENCE_WINDOW_S <= at <= wall_time]
-                restarts = sorted([*recent, wall_time])[-RECURRENCES_KEPT:]
+                recent = [at for at in _parse(previous) if wall_time - RECURRENCE_WINDOW_S <= abs(at) <= wall_time]
+                was_reset = os.stat(self._path).st_mtime < booted_at()
+                restarts = sorted([*recent, -wall_time if was_reset else wall_time], key=abs)[-RECURRENCES_KEPT:]
             if not self._is_removed:
                 replace_file(self._path, json.dumps(restarts).encode(), 0o600)
             return restarts

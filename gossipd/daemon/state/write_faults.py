@@ -43,5 +43,5 @@ def writing(faults: Faults, path: str) -> AbstractContextManager[None]:
     """Return a context manager for a write of `path`, which is a fault if it hangs."""
     advice = advise("check the disk or the file server; run:", command("journalctl -ek"))
     return faults.unless_finished(
-        Fault(TroubleCause.DISK, f"a write of {path} does not finish", advice), WRITE_TIME_MAX_S
+        Fault(TroubleCause.DISK, f"a write of {path} does not finish", advice, may_be_load=True), WRITE_TIME_MAX_S
     )

@@ -21,6 +21,7 @@ LOGGED_ELSEWHERE = {
     "split",
     "starting",
     "unknown",
+    "unreached seed",
 }
 
 
@@ -37,13 +38,13 @@ def test_the_causes_are_those_that_the_documentation_promises():
 @pytest.mark.parametrize(
     ("trait", "causes"),
     [
-        ("is_harmless", {"drained", "left out", "restart", "stranger"}),
+        ("is_harmless", {"drained", "left out", "restart", "stranger", "unreached seed"}),
         ("cuts_off", CUTS_OFF),
         ("is_searching", {"seeds", "starting"}),
         (
             "common_reason",
             {"advertise", "crash", "down", "flapping", "loss", "name", "outage", "overload", "packet size", "renamed"}
-            | {"service", "slow", "split", "tcp", "unreachable"},
+            | {"clock", "service", "slow", "split", "tcp", "unreachable"},
         ),
         ("hides_cluster", CUTS_OFF | {"seeds", "starting"}),
         ("prevents_joining", CUTS_OFF | {"address", "key"}),

@@ -13,6 +13,7 @@ from gossipd.core.diagnosis.paths.tester import Tester
 from gossipd.core.diagnosis.rules import wording
 from gossipd.core.diagnosis.rules.blame import MemberFinding
 from gossipd.core.diagnosis.rules.results import explain_running
+from gossipd.core.failures import FailureKind
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.memberlist import Memberlist
@@ -182,6 +183,10 @@ class Findings:
 
     def _running(self, member: Member, sign: Sign, since: float) -> Result:
         cause, observed, _ = explain_running(member.address, sign)
+        path = self._tester.paths.get(member.name)
+        failure = path.connections.all[-1].failure if path and path.connections.all else None
+        if cause is TroubleCause.UNREACHABLE and failure and failure.kind is FailureKind.READ_TIMEOUT:
+            return Result(Test.PING, Outcome.FAILED, wording.OVERLOADED, TroubleCause.OVERLOAD, since)
         return Result(Test.PING, Outcome.FAILED, observed, cause, since)
 
     def _with_shared_address(self, found: MemberFinding) -> MemberFinding:

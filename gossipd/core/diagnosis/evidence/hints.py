@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from math import inf
 from random import Random
 
 from gossipd.core.diagnosis.paths.messages import Hint, encode_hints
@@ -119,6 +120,10 @@ class Hints:
     def is_behind(self, name: str) -> bool:
         """Return True if the member `name` has recently asked to be spared."""
         return (name, _BEHIND) in self._held
+
+    def behind_at(self, name: str) -> float:
+        """Return when the member `name` last confirmed that its timers are late, or -inf."""
+        return self._held[name, _BEHIND].confirmed_at if self.is_behind(name) else -inf
 
     def troubles_of_others(self) -> list[Trouble]:
         """Return the troubles that the other members have reported about themselves, without advice."""

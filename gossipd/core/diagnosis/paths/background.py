@@ -65,7 +65,7 @@ OTHER_ROUTES_EVERY = 12
 CONNECTION_TIMEOUTS = 4
 """The time that a connection gets, in probe timeouts."""
 
-_ROUTINE = (Test.PING, Test.DELAY, Test.SIZE, Test.TCP, Test.LISTED)
+_ROUTINE = (Test.PING, Test.DELAY, Test.SIZE, Test.TCP, Test.LISTED, Test.CLOCK)
 _MAY_BE_OVERLOADED = (TroubleCause.SLOW, TroubleCause.OVERLOAD)  # Probes and routine runs show when these end.
 
 
@@ -225,7 +225,7 @@ class BackgroundTests:
         tries_routes = test is Test.PING and lost >= LOST_BEFORE_OTHER_ROUTES and is_due
         call_back = test is Test.INCOMING_TCP
         connects = self._config.tcp_pings and (tries_routes or call_back or test is Test.TCP)
-        pads = test in (Test.SIZE, Test.LISTED) or (run.trials == 0 and Test.SIZE in run.tests)
+        pads = test in (Test.SIZE, Test.LISTED, Test.CLOCK) or (run.trials == 0 and Test.SIZE in run.tests)
         cost = PING_PACKETS + (PING_PACKETS if pads else 0)
         cost += CONNECTION_PACKETS * (2 if call_back else 1) if connects else 0
         cost += RELAY_PACKETS if tries_routes or test is Test.INCOMING_UDP else 0
@@ -233,7 +233,7 @@ class BackgroundTests:
             return False
         if connects:
             deadline = now + CONNECTION_TIMEOUTS * self._config.probe_timeout_s
-            tester.connect(path, deadline, now, out, call_back=call_back)
+            tester.connect(path, deadline, now, out, call_back=call_back, padded=run.tests != _ROUTINE)
         if pads:
             tester.ping_padded(path, now, out)
         if tries_routes:

@@ -36,6 +36,8 @@ REASON_BYTES_MAX = 200
 """The reason of a trouble is cut to this length on the wire."""
 ADDRESS_BYTES_MAX = 80
 """The limit on an address in a report. An IPv6 address with a zone and a port is shorter."""
+TCP_PADDING_BYTES_MAX = 10_000
+"""A TCP ping is as long as a push/pull, up to this size. That fits TCP's initial window, so it takes no longer."""
 SECONDS_MAX = 2**31
 """Longer durations are sent as this one."""
 
@@ -60,6 +62,13 @@ class Hint(NamedTuple):
     age_s: float = 0.0  # The time since the hint's author last confirmed it.
 
 
+class ClockReading(NamedTuple):
+    """A machine's wall clock."""
+
+    wall_time: float = 0.0  # In Unix seconds, or 0 if it is unknown.
+    is_needed: bool = False  # The machine accepts signed commands.
+
+
 @dataclass(slots=True)
 class PathReport:
     """A member's view of the node that asked, and of itself."""
@@ -73,6 +82,7 @@ class PathReport:
     troubles: tuple[Hint, ...] = ()  # All of the member's own troubles.
     unreached: tuple[Hint, ...] = ()  # The other members that do not acknowledge its pings, with the causes.
     namesake_host: str = ""  # The IP address of another machine that uses the asker's name.
+    clock: ClockReading = ClockReading()
 
 
 def encode_request(request: Request) -> bytes:
@@ -81,8 +91,9 @@ def encode_request(request: Request) -> bytes:
 
 
 def decode_request(data: bytes) -> Request:
-    """Decode a ping's `Check`, without its padding."""
-    return Request(take_flag(unpack_map(data), b"CallBack"))
+    """Decode a ping's `Check`. Its padding is cut to `TCP_PADDING_BYTES_MAX`."""
+    fields = unpack_map(data)
+    return Request(take_flag(fields, b"CallBack"), take_bytes(fields, b"Padding")[:TCP_PADDING_BYTES_MAX])
 
 
 def encode_report(report: PathReport, padding: bytes = b"") -> bytes:
@@ -91,11 +102,13 @@ def encode_report(report: PathReport, padding: bytes = b"") -> bytes:
         {
             b"Behind": report.is_behind,
             b"CallsBack": report.calls_back,
+            b"Clock": int(max(0.0, report.clock.wall_time)),
             b"ListedAt": report.listed_at,
             b"Namesake": pack_ip(report.namesake_host) if report.namesake_host else b"",
             b"Padding": padding,
             b"PingedAgoMs": int(1000 * min(report.pinged_ago_s, SECONDS_MAX)),
             b"SeenFrom": report.seen_from,
+            b"Signed": report.clock.is_needed,
             b"Stalling": report.is_stalling,
             b"Troubles": _flatten(report.troubles),
             b"Unreached": _flatten(report.unreached),
@@ -117,6 +130,7 @@ def decode_report(data: bytes) -> PathReport:
         troubles=tuple(_take_hints(fields, b"Troubles")),
         unreached=tuple(_take_hints(fields, b"Unreached")),
         namesake_host=unpack_ip(namesake) if namesake else "",
+        clock=ClockReading(take_uint(fields, b"Clock", 64), take_flag(fields, b"Signed")),
     )
 
 

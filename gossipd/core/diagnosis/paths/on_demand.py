@@ -219,25 +219,33 @@ class OnDemandTests:
         self.next_step = max(now, self._next_round) if self._waiting else inf
         for path in current.paths:
             results = current.results[path.name]
+            judge = self._tester.judge(path, current.started, now, ACKS_NEEDED)
             if not path.pings.passed_since(current.started) and results[0].outcome is Outcome.OPEN and not path.finding:
                 # Nothing shows why, but the member has not proved to be well either.
                 observed = wording.UNEXPLAINED.format(duration_s=now - current.started)
-                results[0] = Result(Test.PING, Outcome.FAILED, observed, TroubleCause.UNKNOWN, current.started)
+                results[0] = judge.allow_for_load(
+                    Result(Test.PING, Outcome.FAILED, observed, TroubleCause.UNKNOWN, current.started)
+                )
             self._tester.conclude(path, results, now)
         for path in current.paths:
             if path.confirmed_at == now and path.finding is not None:
                 self._tester.confirm(path, now)  # Its controls may have been concluded after it.
-        summaries = [_summarize(path, current.results[path.name], current.started) for path in current.paths]
+        needs_clock = self._tester.read_clock(now).is_needed
+        summaries = [
+            _summarize(path, current.results[path.name], current.started, needs_clock) for path in current.paths
+        ]
         out += [Reply(id, summaries) for id in current.commands]
 
 
-def _summarize(path: Path, results: list[Result], since: float) -> PathResult:
+def _summarize(path: Path, results: list[Result], since: float, needs_clock: bool) -> PathResult:
     """Convert the results of a path's tests to the record that a command returns."""
     by_test = {result.test: result for result in results}
     responds = by_test[Test.PING].outcome is Outcome.PASSED
     tests = []
     for test in TESTS:
         result = by_test.get(test)
+        if test is Test.CLOCK and not (needs_clock or (path.report and path.report.clock.is_needed)):
+            continue
         if test is Test.TCP and not responds and (connection := _last_connection(path, since)):
             tests.append(connection)
         elif result is None or (result.outcome is Outcome.OPEN and not responds and test is not Test.PING):

@@ -32,6 +32,7 @@ class Test(StrEnum):
     LISTED = "listed"
     INCOMING_UDP = "incoming udp"
     INCOMING_TCP = "incoming tcp"
+    CLOCK = "clock"
 
     __test__ = False  # pytest would take the class for a group of tests.
 
@@ -61,6 +62,8 @@ class Symptom(Enum):
     """The member receives this node's pings, but cannot reach it."""
     UNSERVED = auto()
     """A TCP connection is accepted, but the request fails."""
+    ONLY_THIS_PATH = auto()
+    """Other members reach the member."""
 
 
 class Result(NamedTuple):

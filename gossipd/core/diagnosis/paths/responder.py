@@ -7,7 +7,7 @@ from random import Random
 
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis.evidence.signs import Signs
-from gossipd.core.diagnosis.paths.messages import PathReport, decode_request, encode_report
+from gossipd.core.diagnosis.paths.messages import PathReport, Request, decode_request, encode_report, encode_request
 from gossipd.core.diagnosis.paths.tester import PADDING_HEADER_BYTES
 from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure
@@ -22,6 +22,8 @@ CALL_BACKS_PER_S = 2.0
 CALL_BACKS_AT_ONCE = 20
 """The rate limit for TCP pings that members request. Beyond it, this node also asks them to send few pings."""
 CALL_BACK_TIMEOUT_S = 2.0
+STALLS_REPORTED_S = 30.0
+"""Members are told of repeated stalls for this long after the last one."""
 
 AddTroubles = Callable[[PathReport, str, float], None]
 """Called with (report, name of the asker, now) to fill in what only a member may learn."""
@@ -54,13 +56,14 @@ class PathResponder:
         """
         member = self._memberlist.members.get(ping.source_node)
         calls_back = False
-        if decode_request(ping.check).call_back and member is not None and member.is_up:
-            calls_back = self._memberlist.config.tcp_pings and self._call_back(member, now, out)
+        request = decode_request(ping.check)
+        if request.call_back and member is not None and member.is_up:
+            calls_back = self._memberlist.config.tcp_pings and self._call_back(member, request.padding, now, out)
         report = self._report(ping.source_node, source, now)
         report.calls_back = calls_back
-        return encode_report(report)
+        return encode_report(report, request.padding)
 
-    def _call_back(self, member: Member, now: float, out: list[Effect]) -> bool:
+    def _call_back(self, member: Member, padding: bytes, now: float, out: list[Effect]) -> bool:
         """Ping `member` by TCP, and return False if the rate limit does not allow that."""
         memberlist = self._memberlist
         if memberlist.states.probe_history.is_behind:
@@ -69,6 +72,7 @@ class PathResponder:
             self._crowded_until = now + 1 / CALL_BACKS_PER_S
             return False
         ping = Ping(self._rng.getrandbits(SEQ_BITS), member.name, source_node=memberlist.config.name)
+        ping.check = encode_request(Request(padding=padding)) if padding else b""
         request = memberlist.outbox.stream_bytes(encode(ping))
         memberlist.exchanges.open(member.address, request, now + CALL_BACK_TIMEOUT_S, "ping", _ignore_reply, out)
         return True
@@ -81,7 +85,7 @@ class PathResponder:
             seen_from=source[0],
             pinged_ago_s=now - self._signs.pinged_at(asker),
             is_behind=history.is_behind or now < self._crowded_until,
-            is_stalling=history.is_stalling(now),
+            is_stalling=history.is_stalling(now) and now < history.stall_ends[-1] + STALLS_REPORTED_S,
         )
         if member is not None and member.is_up:
             report.listed_at = format_address(member.address)

@@ -13,8 +13,16 @@ from math import inf
 from random import Random
 
 from gossipd.core.addresses import Address, format_address
+from gossipd.core.diagnosis.evidence.hints import Hints
 from gossipd.core.diagnosis.evidence.signs import Signs
-from gossipd.core.diagnosis.paths.messages import PathReport, Request, decode_report, encode_request
+from gossipd.core.diagnosis.paths.messages import (
+    TCP_PADDING_BYTES_MAX,
+    ClockReading,
+    PathReport,
+    Request,
+    decode_report,
+    encode_request,
+)
 from gossipd.core.diagnosis.paths.path import TESTS, Outcome, Path, Result, Test, Trial
 from gossipd.core.diagnosis.rules.results import PADDED_BELOW_BYTES, Judge
 from gossipd.core.effects import Effect
@@ -34,6 +42,8 @@ AWAITED_MAX = 2048
 """The most pings whose acks are still recognized. Even a late ack shows that its ping was not lost."""
 NEW_MEMBER_S = 3.0
 """For this long after this node has met its first member, the others may not have heard of it."""
+BEHIND_FRESH_S = 20.0
+"""A member counts as short of CPU for this long after it has said so."""
 PADDING_HEADER_BYTES = 4
 """The bytes by which the lengths of a padding and of its `Check` grow when the padding is added."""
 
@@ -44,12 +54,18 @@ class Tester:
     __test__ = False  # pytest would take the class for a group of tests.
 
     def __init__(
-        self, memberlist: Memberlist, signs: Signs, rng: Random, on_report: Callable[[str, PathReport, float], None]
+        self,
+        memberlist: Memberlist,
+        signs: Signs,
+        hints: Hints,
+        rng: Random,
+        on_report: Callable[[str, PathReport, float], None],
     ) -> None:
         """`on_report` is called with (member name, report, now) for each report that arrives."""
         self._memberlist = memberlist
         self._config = memberlist.config
         self._signs = signs
+        self._hints = hints
         self._rng = rng
         self._on_report = on_report
         self._awaited: dict[int, tuple[Path, Trial, bool]] = {}  # By sequence number. The flag marks a direct ping.
@@ -57,6 +73,8 @@ class Tester:
         self._timely_acks: dict[str, float] = {}  # The last two members that acknowledged a probe in time.
         self.first_contact = inf  # The time at which another member was first up.
         self.last_round_end = -inf  # The time at which the last round of thorough tests ended.
+        self.undecided_at = -inf  # The last time that a test had no result because this process was short of CPU.
+        self.read_clock: Callable[[float], ClockReading] = lambda now: ClockReading()
 
     def path(self, name: str, address: Address, now: float) -> Path:
         """Return the path to the node `name`. It starts without observations if the address has changed."""
@@ -100,12 +118,18 @@ class Tester:
         request = IndirectPing(self._new_seq(), local.addr, local.port, local.name, source_node=local.name)
         self._send(request, path.address, out)
 
-    def connect(self, path: Path, deadline: float, now: float, out: list[Effect], *, call_back: bool) -> None:
-        """Send a ping by TCP that asks for a report and, with `call_back`, for a TCP ping in return."""
+    def connect(
+        self, path: Path, deadline: float, now: float, out: list[Effect], *, call_back: bool, padded: bool = True
+    ) -> None:
+        """Send a ping by TCP that asks for a report and, with `call_back`, for a TCP ping in return.
+
+        If `padded`, all of these are as long as a push/pull, because a firewall may cut only long connections.
+        """
         path.touched = now
         trial = path.connections.add(Trial(now))
         ping = self._new_ping(path, self._new_seq())
-        ping.check = encode_request(Request(call_back))
+        size = min(self._memberlist.push_pulls.state_bytes, TCP_PADDING_BYTES_MAX) if padded else 0
+        ping.check = encode_request(Request(call_back, bytes(size)))
         request = self._memberlist.outbox.stream_bytes(encode(ping))
         self._memberlist.exchanges.open(
             path.address, request, deadline, "ping", partial(self._on_reply, path, trial), out
@@ -190,7 +214,17 @@ class Tester:
         is_new_member = now < self.first_contact + NEW_MEMBER_S
         timeout_s = min(timeout_s, self._config.probe_timeout_s)
         return Judge(
-            path, self._config, self._memberlist.local.address, since, now, acks_needed, is_new_member, timeout_s
+            path,
+            self._config,
+            self._memberlist.local.address,
+            since,
+            now,
+            acks_needed,
+            is_new_member,
+            timeout_s,
+            clock=self.read_clock(now),
+            is_short_of_cpu=self._memberlist.states.probe_history.is_short_of_cpu(now),
+            is_member_short_of_cpu=self._hints.behind_at(path.name) > now - BEHIND_FRESH_S,
         )
 
     def conclude(self, path: Path, results: Iterable[Result], now: float) -> None:
@@ -210,6 +244,8 @@ class Tester:
                 path.passed_at[result.test] = now
             if result.test is Test.LOSS and result.outcome is Outcome.OPEN and result.cause is TroubleCause.LOSS:
                 path.lossy_at = now
+            if result.cause is TroubleCause.OWN_OVERLOAD:
+                self.undecided_at = now
             if is_repeated and result.outcome is not Outcome.OPEN:
                 path.finding = None
 

@@ -15,13 +15,16 @@ from typing import NamedTuple
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis.evidence.signs import SIGN_KEPT_S, Sign
 from gossipd.core.diagnosis.paths import loss
+from gossipd.core.diagnosis.paths.messages import ClockReading
 from gossipd.core.diagnosis.paths.path import Outcome, Path, Result, Symptom, Test, Trial, Trials
 from gossipd.core.diagnosis.rules import wording
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.probe import FIREWALL_ERROR
+from gossipd.core.swim.probe_history import BEHIND_S
 from gossipd.core.wire.reasons import KEY_REASONS, OTHER_CLUSTER, WRONG_LABEL
-from gossipd.model.troubles import Reason, TroubleCause
+from gossipd.model.troubles import Reason, TroubleCause, traits_of
+from gossipd.text import format_duration
 
 SILENT_PINGS = 5
 """A member does not respond if this many pings in a row are lost, and TCP fails too."""
@@ -42,6 +45,8 @@ LOSSY_EVIDENCE = 5.0
 """With this much evidence (loss.py), a path may be lossy."""
 CONTROL_ACKS = 64
 """A path is a control for loss after this many acks, or equivalent evidence."""
+CLOCK_DIFFERENCE_MAX_S = 150
+"""A signature may have only this long left when it is sent, so a member whose clock is further ahead may refuse it."""
 NO_ROUTE_ERROR = "ENETUNREACH"
 
 _CONNECT_FAILURES = (FailureKind.REFUSED, FailureKind.CONNECT_TIMEOUT, FailureKind.CONNECT_ERROR)
@@ -67,6 +72,9 @@ class Judge:
     acks_needed: int  # The path passes the test for loss after this many acks, or equivalent evidence.
     is_new_member: bool  # This node has just joined, so the member need not list it yet.
     timeout_s: float  # The shortest wait for an ack.
+    clock: ClockReading = ClockReading()  # This machine's clock at `now`.
+    is_short_of_cpu: bool = False
+    is_member_short_of_cpu: bool = False
 
     def result(self, test: Test) -> Result:
         """Return the result of one test."""
@@ -79,8 +87,39 @@ class Judge:
             Test.LISTED: self._listed,
             Test.INCOMING_UDP: self._incoming_udp,
             Test.INCOMING_TCP: self._incoming_tcp,
+            Test.CLOCK: self._clock,
         }
-        return judges[test]()
+        return self.allow_for_load(judges[test]())
+
+    def allow_for_load(self, result: Result) -> Result:
+        """Return `result`, unless it blames the network for timeouts while either end is short of CPU."""
+        path = self.path
+        if result.outcome is not Outcome.FAILED or not traits_of(result.cause).may_be_load:
+            return result
+        failures = {trial.failure.kind for trial in path.connections.unanswered() if trial.failure}
+        if max(path.refused_at, path.send_error_at) >= self.since or FailureKind.REFUSED in failures:
+            return result
+        if self.is_short_of_cpu:
+            return Result(result.test, Outcome.OPEN, wording.UNDECIDED, TroubleCause.OWN_OVERLOAD)
+        # The member's kernel accepts connections, however slow its daemon is.
+        if not failures.isdisjoint(_CONNECT_FAILURES):
+            return result
+        if self.is_member_short_of_cpu or self._is_exhausted_by_tests(result.cause):
+            test = Test.PING if result.test is Test.PING else Test.DELAY
+            observed = wording.SHORT_OF_CPU if self.is_member_short_of_cpu else wording.OVERLOADED
+            return Result(test, Outcome.FAILED, observed, TroubleCause.OVERLOAD, result.since)
+        return result
+
+    def _is_exhausted_by_tests(self, cause: TroubleCause) -> bool:
+        """Return True if the tests themselves seem to exhaust the member's CPU time, which it has yet to notice."""
+        path = self.path
+        acked = [trial for trial in path.pings.all if trial.passed]
+        if cause is TroubleCause.SLOW:  # A long path delays all acks about equally.
+            rtts = [trial.rtt_s for trial in acked if trial.sent >= self.since]
+            is_behind = path.report is not None and path.report.is_behind and path.report_at >= self.since
+            return is_behind or (bool(rtts) and max(rtts) > min(rtts) + self.timeout_s / 2)
+        rtts = [trial.rtt_s for trial in acked]
+        return cause is TroubleCause.TCP and bool(rtts) and _median(rtts[-LATE_ACKS:]) > min(rtts) + BEHIND_S
 
     @cached_property
     def wait_s(self) -> float:
@@ -138,8 +177,12 @@ class Judge:
             if len(lost) < needed:
                 return None
             if connection and connection.passed:
-                return self._explain_lost_udp(silent_from) if lost[-1].sent >= connection.ended else None
-            return Explained(TroubleCause.UNREACHABLE, wording.RESPONDS_TO_OTHERS.format(where=where) + seen)
+                explained = self._explain_lost_udp(silent_from) if lost[-1].sent >= connection.ended else None
+                if explained and not explained.symptom and path.relayed.passed_since(silent_from):
+                    return explained._replace(symptom=Symptom.ONLY_THIS_PATH)
+                return explained
+            observed = wording.RESPONDS_TO_OTHERS.format(where=where) + seen
+            return Explained(TroubleCause.UNREACHABLE, observed, Symptom.ONLY_THIS_PATH)
         if not any(silent_from <= trial.sent <= self.now - self.wait_s for trial in path.relayed.all):
             return None
         kind = failure.kind if failure else None
@@ -310,6 +353,19 @@ class Judge:
             return Result(Test.INCOMING_TCP, Outcome.OPEN, wording.NO_CONNECTION_YET)
         observed = wording.NO_INCOMING_TCP.format(own=own)
         return Result(Test.INCOMING_TCP, Outcome.FAILED, observed, TroubleCause.TCP, failed[0].sent)
+
+    def _clock(self) -> Result:
+        path = self.path
+        if path.report is not None and path.report.clock.wall_time and path.report_at < self.since:
+            return Result(Test.CLOCK, Outcome.OPEN, wording.NO_REPORT_YET)
+        if path.report is None or not (path.report.clock.wall_time and self.clock.wall_time):
+            return Result(Test.CLOCK, Outcome.SKIPPED, wording.SKIPPED_NO_REPORTS)
+        ahead_s = path.report.clock.wall_time + (self.now - path.report_at) - self.clock.wall_time
+        values = {"difference": format_duration(abs(ahead_s)), "direction": "ahead of" if ahead_s > 0 else "behind"}
+        if abs(ahead_s) <= CLOCK_DIFFERENCE_MAX_S:
+            return Result(Test.CLOCK, Outcome.PASSED, wording.CLOCKS_AGREE.format(**values))
+        outcome = Outcome.FAILED if self.clock.is_needed or path.report.clock.is_needed else Outcome.SKIPPED
+        return Result(Test.CLOCK, outcome, wording.CLOCK_DIFFERS.format(**values), TroubleCause.CLOCK, path.report_at)
 
     def _failure_of_own_address(self, test: Test, cause: TroubleCause, observed: Reason, since: float) -> Result:
         """Return a finding. Its cause is `ADVERTISE` if the member sees this node at another address."""

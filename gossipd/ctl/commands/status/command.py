@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from time import time
 
-from gossipd.client.blocking import TimedOut
+from gossipd.client.blocking import TimedOut, Unreachable
 from gossipd.client.calls import parse_address
 from gossipd.client.operations.health import HealthUnknown, Report, wait_for_health, with_members
 from gossipd.ctl.cli.arguments import Arguments, UsageError
@@ -15,7 +15,7 @@ from gossipd.ctl.commands.status import nagios
 from gossipd.ctl.commands.status.document import status_json
 from gossipd.ctl.commands.status.nagios import Level, Thresholds
 from gossipd.ctl.commands.status.screen import Room, status_text
-from gossipd.ctl.connection import TIMEOUT_S, connect, explicit_address, is_local_daemon
+from gossipd.ctl.connection import TIMEOUT_S, connect, explicit_address, is_local_daemon, is_socket_removed
 from gossipd.ctl.text.output import CommandFailed, Exit, json_text, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.terminal import terminal_size
@@ -154,6 +154,8 @@ def _local_failure(unknown: HealthUnknown, arguments: Arguments) -> CommandFaile
     """Return an explanation if the daemon runs on this machine and is down, and otherwise None."""
     # A failing service can also cause a timeout, because systemd keeps its socket open between restarts.
     if not is_local_daemon(arguments) or not (unknown.is_daemon_absent or isinstance(unknown.error, TimedOut)):
+        return None
+    if isinstance(unknown.error, Unreachable) and is_socket_removed(unknown.error.address):
         return None
     from gossipd.ctl.service_failure import service_failure
 

@@ -59,6 +59,8 @@ def headline(report: Report) -> str:
         states.append(f"{pluralize(len(services), 'service')} down")
     if report.members_needed:
         states.append(f"{report.members_needed} more needed")
+    if not states and any(trouble.cause == TroubleCause.UNREACHED_SEED for trouble in health.troubles):
+        states.append("but not all seeds are reached")
     prefix = f"{printable(health.cluster)} cluster: " if health.cluster else ""
     return f"{prefix}{pluralize(health.members, 'member')}, {', '.join(states) or 'all is well'}"
 

@@ -16,6 +16,7 @@ Other members see the reasons, so these name a handler by its number and its eve
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
@@ -28,7 +29,7 @@ from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, Backlog
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import CannotVerify
-from gossipd.daemon.health.faults import Fault
+from gossipd.daemon.health.faults import Fault, shortage_fault
 from gossipd.model.advice import Advice, advise, command
 from gossipd.model.troubles import TroubleCause
 
@@ -37,6 +38,8 @@ FAILURE_KEPT_S = 3600.0  # It stops being one if it does not run again for this 
 PILE_MIN = 3  # A queue with this many waiting runs is a fault if it has not moved for LONG_WAIT_S.
 WAIT_MAX_S = 300.0  # Any queue is a fault if a run has waited in it for this long.
 RECHECK_S = 5.0  # A handler that cannot run is checked again at most this often, because that looks up its user.
+SIGNERS_REVIEW_S = 30.0  # After its signers have changed, it is checked for this long, while the service reads them.
+HIDDEN_SIGNERS_S = 600.0  # A file of signers that the daemon may not look at is checked this often.
 SERVICE_GRACE_S = 3.0  # The handler service may be unavailable for this long, as it is during an upgrade.
 EVENTS_TEXT_MAX = 40  # A reason has at most this many characters of a handler's events.
 NOT_EXECUTED = (126, 127)  # A shell exits with these statuses if it cannot execute or find a command.
@@ -54,6 +57,8 @@ class _Record:
     last_failed_for_query: bool = False
     longest_success_s: float = 0.0
     cannot_run: bool = False
+    signers_stamp: object = None  # This changes when the file of signers may have changed.
+    verified_until: float = 0.0  # The handler is checked again until this time, even if it could run.
 
 
 class HandlerFaults:
@@ -77,6 +82,7 @@ class HandlerFaults:
             if handler not in self._records:
                 record = previous.pop(handler, _Record(number))
                 record.number = number
+                record.signers_stamp = _signers_stamp(handler, self._engine.clock())
                 self._records[handler] = record
         for record in previous.values():
             for kind in ("cannot run", "fails", "stale", "drops"):
@@ -151,6 +157,8 @@ class HandlerFaults:
         if record is None:
             return
         record.failures += 1
+        if error.__cause__ and (shortage := shortage_fault(error.__cause__)):
+            self._faults.recur(shortage, shortage, times=1)
         # The other two cases are faults already, and those end as soon as their cause does.
         if _updates_files(event) or not (record.cannot_run or isinstance(error, ServiceUnreachable)):
             self._note_failure(handler, event, "could not be carried out", advise(str(error)))
@@ -207,10 +215,16 @@ class HandlerFaults:
         else:
             self._faults.clear(self)
         now = self._engine.clock()
+        for handler, record in self._records.items():
+            if (stamp := _signers_stamp(handler, now)) != record.signers_stamp:
+                record.signers_stamp = stamp
+                record.verified_until = now + SIGNERS_REVIEW_S
+                self._launcher.review_signers()
+                self._next_recheck = now
         if now >= self._next_recheck:
             self._next_recheck = now + RECHECK_S
             for handler, record in self._records.items():
-                if record.cannot_run:
+                if record.cannot_run or now < record.verified_until:
                     self.verify_can_run(handler)
         self._poll_queues(now)
 
@@ -237,6 +251,18 @@ class HandlerFaults:
         for key in self._stuck_queues - stuck:
             self._faults.clear(key)
         self._stuck_queues = stuck
+
+
+def _signers_stamp(handler: Handler, now: float) -> list[object]:
+    """Return a value that changes with the handler's file of signers and its revocation list."""
+    stamp: list[object] = []
+    for path in (handler.signers, f"{handler.signers}.revoked") if handler.signers else ():
+        try:
+            status = os.stat(path)
+            stamp.append((status.st_ino, status.st_ctime_ns))
+        except OSError as error:
+            stamp.append(now // HIDDEN_SIGNERS_S if isinstance(error, PermissionError) else None)
+    return stamp
 
 
 def _events(handler: Handler) -> str:

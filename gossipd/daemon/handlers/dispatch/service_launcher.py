@@ -77,6 +77,7 @@ class ServiceLauncher(Launcher):
         self._last_failure: Advice = ()  # This is why the service was unreachable, until it has replied again.
         self._failed = trio.Event()
         self._signers_errors: dict[str, str] = {}  # why the service cannot verify signatures, by file of signers
+        self._have_signers_changed = False
 
     def validate(self, handler: Handler) -> None:
         """Raise HandlerError if the handler's user does not exist, or the service cannot verify its signatures."""
@@ -84,6 +85,10 @@ class ServiceLauncher(Launcher):
             User(handler.user)
         if error := self._signers_errors.get(handler.signers):
             raise HandlerError(error)
+
+    def review_signers(self) -> None:
+        self._have_signers_changed = True
+        self._failed.set()
 
     def unavailable_reason(self) -> Advice:
         """Return why the last request failed, or that the socket is gone. Connecting would start an idle service."""
@@ -96,7 +101,8 @@ class ServiceLauncher(Launcher):
         while True:
             with trio.move_on_after(SIGNERS_RETRY_S if self._signers_errors else inf) as pause:
                 await self._failed.wait()
-            if pause.cancelled_caught and self._signers_errors:
+            if self._have_signers_changed or (pause.cancelled_caught and self._signers_errors):
+                self._have_signers_changed = False
                 with suppress(HandlerError):
                     self._signers_errors = decode_signers_errors(
                         await self._ask(Request(NO_SCRIPT, kind=SIGNERS_ERRORS))
@@ -105,7 +111,8 @@ class ServiceLauncher(Launcher):
                 await trio.sleep(RETRY_S)
                 with suppress(HandlerError):
                     await self._ask(Request(kind=TOKENS))
-            self._failed = trio.Event()
+            if not self._have_signers_changed:
+                self._failed = trio.Event()
 
     async def accept_settings(self) -> None:
         """Ask the service to record the handlers in the settings files, and wait until it has. Raises HandlerError."""
@@ -235,7 +242,7 @@ class ServiceLauncher(Launcher):
             stream = await trio.open_unix_socket(self._socket_path)
         except OSError as error:
             explanation = advise(f"cannot connect to {self._socket_path}: {error.strerror}", *_START_ADVICE)
-            if shortage_fault(error):
+            if shortage_fault(error) and not isinstance(error, BlockingIOError):  # That means a full backlog here.
                 raise HandlerError(advice_text(explanation)) from None
             raise ServiceUnreachable(explanation) from None
         try:

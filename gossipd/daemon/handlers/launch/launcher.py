@@ -43,6 +43,9 @@ class Launcher(Protocol):
         An error in `signers` may be known only after `accept_settings`.
         """
 
+    def review_signers(self) -> None:
+        """Note that a file of signers has changed. `validate` takes that into account within seconds."""
+
     def unavailable_reason(self) -> Advice:
         """Return why this launcher cannot start any script at present, with advice, or () if nothing indicates that."""
 

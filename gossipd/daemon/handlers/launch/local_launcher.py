@@ -72,6 +72,9 @@ class LocalLauncher(Launcher):
                 except Refused as refusal:
                     raise HandlerError(refusal.reason) from None
 
+    def review_signers(self) -> None:
+        """Do nothing, because `validate` reads the file each time."""
+
     def unavailable_reason(self) -> Advice:
         """Return (), because this launcher depends on no other program."""
         return ()
@@ -132,7 +135,7 @@ class LocalLauncher(Launcher):
             )
         except (OSError, ValueError) as error:
             # Memory or descriptors have run out, or the environment is too large or contains a NUL.
-            raise HandlerError(str(error)) from None
+            raise HandlerError(str(error)) from error
 
     async def discard_result(self, token: bytes) -> None:
         """Do nothing, because this launcher keeps no results."""

@@ -136,7 +136,9 @@ def test_a_packet_from_an_address_is_no_sign_of_life_if_another_member_or_this_n
 
 def test_paths_and_awaited_acks_are_limited():
     bench = Bench()
-    tester = Tester(bench.memberlist, Signs(bench.states), Random(1), lambda name, report, now: None)
+    tester = Tester(
+        bench.memberlist, Signs(bench.states), Hints(bench.states, Random(1)), Random(1), lambda name, report, now: None
+    )
     for number in range(PATHS_MAX + 1):
         path = tester.path(f"n{number}", NON_MEMBER, float(number))
     assert len(tester.paths) == PATHS_MAX == 64 and "n0" not in tester.paths
@@ -168,11 +170,13 @@ def test_the_keys_of_requests_reports_and_hints_are_those_that_other_versions_re
         {
             "Behind": False,
             "CallsBack": True,
+            "Clock": 0,
             "ListedAt": "b",
             "Namesake": bytes([10, 0, 0, 3]),
             "Padding": b"pad",
             "PingedAgoMs": 1500,
             "SeenFrom": "a",
+            "Signed": False,
             "Stalling": True,
             "Troubles": ["bea", "handler", "it fails", 5, 0],
             "Unreached": ["cal", "", "", 0, 2],

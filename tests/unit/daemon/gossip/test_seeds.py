@@ -443,3 +443,14 @@ async def test_all_entries_of_a_list_are_joined_and_each_failure_is_counted(monk
         await trio.sleep(2.0)
         assert {*one.engine.node.rejoiner.searched_addresses()} == {("127.0.0.1", 7947), ("127.0.0.9", 7946)}
         assert one.backend.seeds.failing() == ["file:/seeds (nosuch: no such host, and 3 more)"]
+
+
+@in_virtual_time
+async def test_a_seed_that_was_never_reached_is_named_but_not_one_whose_member_has_failed():
+    async with daemons(3, "127.0.0.1", "127.0.0.3", "127.0.0.9") as made:
+        await seconds_until(lambda: whole(made))
+        made[2].kill()
+        await trio.sleep(80)
+        assert causes(made[0]) == ["crash", "unreached seed"]
+        reason = troubles(made[0])[1]["Reason"]
+        assert "127.0.0.9" in reason and "127.0.0.3" not in reason

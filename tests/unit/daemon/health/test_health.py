@@ -19,6 +19,7 @@ from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, Faults
 from gossipd.daemon.health.health import DISCOVERY_START_S, STARTING_MAX_S, Health
 from gossipd.daemon.lifecycle import Lifecycle
+from gossipd.daemon.state.write_faults import writing
 from gossipd.model.advice import advise, command
 from gossipd.model.troubles import Trouble, TroubleCause
 from tests.support.virtual import in_virtual_time
@@ -70,7 +71,8 @@ class Machine:
         self.troubles, self.member_count = lambda mismatches, now: self.of_core, lambda: self.members
         self.failed, self.needing_restart = lambda: self.down, lambda: self.changed
         self.failing = self.other_nodes = lambda: self.seeds
-        self.rejoiner = self.serf = self
+        self.rejoiner = self.serf = self.diagnosis = self
+        self.unreached, self.is_short_of_cpu = list, lambda now: False
         self.departures = SimpleNamespace(searched=self.known)
         self.searched_addresses, self.is_resolving = lambda: self.searched, lambda: self.resolving
         self.faults = Faults(self.clock, Guard())
@@ -279,3 +281,12 @@ def test_a_fault_can_be_kept_from_other_members():
     machine.faults.report("key", Fault(TroubleCause.RESTART, "waits", (), is_shared=False))
     assert [trouble.reason for trouble in machine.health.troubles()] == ["waits"]
     assert machine.health.shared_troubles() == []
+
+
+def test_a_slow_write_is_not_blamed_on_the_disk_while_the_daemon_is_short_of_cpu():
+    machine = Machine()
+    with writing(machine.faults, "snapshot"):
+        machine.now += 60
+        assert machine.causes() == ["disk"]
+        machine.is_short_of_cpu = lambda now: True
+        assert machine.causes() == []

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgpack import Unpacker, packb
 
-from gossipd.core.commands import Command, Forget, QueryOutcome, StartQuery
+from gossipd.core.commands import CheckPaths, Command, Forget, QueryOutcome, StartQuery
 from gossipd.core.serf.coordinates import Coordinate
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Done, OnPartialResult
@@ -146,6 +146,9 @@ class FakeBackend:
     def members(self) -> list[Member]:
         self.members_asked += 1
         return list(self.member_list)
+
+    def test_paths(self, names, done):
+        self.submit(CheckPaths(names), done)
 
     def iter_unlisted(self) -> Iterator[Member]:
         return iter(self.not_found)

@@ -23,11 +23,12 @@ from gossipd.core.serf.snapshot import RestoredState
 from gossipd.core.serf.tags import encode_tags
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.lifecycle import Lifecycle
-from gossipd.daemon.services import catalog, supervisor, units
+from gossipd.daemon.services import catalog, units
 from gossipd.daemon.services.checker import FAULT_AFTER_S, RETRY_S, START_S, UNIT_POLL_S, Checker
 from gossipd.daemon.services.supervisor import initial_managed_tags
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.daemon.settings.check import check_warnings
+from gossipd.daemon.system import boot
 from gossipd.daemon.tasks import open_tasks
 from tests.support.fakenode import a_swim_config
 from tests.support.memory import MemoryNetwork
@@ -328,7 +329,7 @@ def test_a_check_command_with_an_unknown_user_or_a_missing_program_gets_warnings
 
 
 def test_a_restart_resumes_the_state_in_the_snapshot_unless_the_machine_has_booted_or_is_a_clone(tmp_path, monkeypatch):
-    monkeypatch.setattr(supervisor, "CREATED_AT_BOOT", str(tmp_path / "container"))
+    monkeypatch.setattr(boot, "CREATED_AT_BOOT", str(tmp_path / "container"))
     path = tmp_path / "snapshot"
     path.touch()
     restored = RestoredState(alive={"me": "x"}, tags={"me": encode_tags({"service:web": "80"}, 5)}, node="me")
@@ -426,7 +427,7 @@ async def test_a_service_that_has_passed_is_no_longer_taken_to_be_starting():
 
 
 def test_a_snapshot_that_has_vanished_since_it_was_read_resumes_no_state(tmp_path, monkeypatch):
-    monkeypatch.setattr(supervisor, "CREATED_AT_BOOT", str(tmp_path / "container"))
+    monkeypatch.setattr(boot, "CREATED_AT_BOOT", str(tmp_path / "container"))
     restored = RestoredState(alive={"me": "x"}, tags={"me": encode_tags({"service:web": "80"}, 5)}, node="me")
     tags = initial_managed_tags(Config(services=(WEB,)), "me", restored, str(tmp_path / "gone"))
     assert tags == {"service:web": "80:down:starting"}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -83,7 +84,7 @@ async def test_the_private_record_keeps_the_latest_restarts_in_order_and_each_is
     await run_daemon(tmp_path, 1)
     assert (path.read_text(), path.stat().st_mode & 0o777) == ("[1.0]", 0o600)
     assert caplog.messages == ["the previous gossipd process ended unexpectedly recent_restarts=1"]
-    earlier = [-age for age in range(RECURRENCES_KEPT)]
+    earlier = [1 - age / 10 for age in range(RECURRENCES_KEPT)]
     path.write_text(json.dumps(earlier))
     await run_daemon(tmp_path, 1)
     assert json.loads(path.read_text()) == [*sorted(earlier)[1:], 2.0]
@@ -114,3 +115,19 @@ async def test_a_write_that_runs_after_an_orderly_end_leaves_no_record(tmp_path,
     await run_daemon(tmp_path, 1, orderly=True)
     abandoned.pop()()
     assert not [*tmp_path.iterdir()]
+
+
+@pytest.mark.parametrize(
+    ("ends", "faults"), [("pp", [crashes.RESET_LOOP]), ("pc", []), ("cp", []), ("cpc", [crashes.CRASH_LOOP])]
+)
+@in_virtual_time
+async def test_power_cuts_and_crashes_are_counted_apart(tmp_path, ends, faults):
+    for end in ends:
+        await run_daemon(tmp_path, 1)
+        if end == "p":
+            os.utime(tmp_path / "snapshot.running", (0, 0))
+    engine = an_engine()
+    engine.wall = float
+    with trio.move_on_after(1):
+        await CrashRecord(engine, str(tmp_path / "snapshot")).run()
+    assert [(one.reason, one.since) for one in engine.faults.troubles()] == [(fault.reason, 1) for fault in faults]

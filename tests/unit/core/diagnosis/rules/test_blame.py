@@ -106,7 +106,7 @@ def test_members_without_a_route_are_excused(has_control, cause):
 @pytest.mark.parametrize(
     ("test", "cause", "symptom", "for_member", "for_this_machine"),
     [
-        ("tcp", "tcp", None, "allow TCP port 7980 in the firewall of ann", "allow outgoing TCP to port 7980"),
+        ("tcp", "tcp", None, "allow TCP from this machine to port 7980 of ann", "allow outgoing TCP to port 7980"),
         (
             "tcp",
             "tcp",

@@ -190,7 +190,7 @@ def test_the_ping(observed, expected):
         (
             BLOCKED | {"connections": broken(TIMEOUT, 11), "relayed": acked(11)},
             f"responds to other members, but not to this node at {WHERE} (UDP: no response; TCP: timeout)",
-            None,
+            Symptom.ONLY_THIS_PATH,
         ),
         (BLOCKED, "responds by TCP, but not by UDP (UDP: no response; TCP: works)", None),
         (

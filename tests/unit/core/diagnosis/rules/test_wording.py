@@ -71,7 +71,7 @@ def test_the_advice_for_a_pair_quotes_both_names():
         (TroubleCause.DOWN, ["ping {host}"]),
         (TroubleCause.KEY, ["gossipctl keys list"]),
         (TroubleCause.LOSS, ["ping -c 100 {host}"]),
-        (TroubleCause.OVERLOAD, ["uptime; systemctl status gossipd"]),
+        (TroubleCause.OVERLOAD, ["uptime; systemctl show -p CPUQuotaPerSecUSec gossipd; top"]),
         (TroubleCause.PACKET_SIZE, ["tracepath {host}"]),
         (TroubleCause.SLOW, ["ping {host}"]),
         (TroubleCause.TCP, []),
@@ -106,7 +106,7 @@ def test_advice_names_the_end_of_the_path_that_is_at_fault(cause, for_member, fo
     ("cause", "line"),
     [
         ("disk", "df -h; gossipctl status"),
-        ("flapping", "journalctl -eu gossipd"),
+        ("flapping", "gossipctl status; journalctl -eu gossipd"),
         ("handler", "gossipctl status; journalctl -e -u gossipd -u gossipd-handlers"),
         ("restart", "systemctl restart gossipd"),
         ("name", "gossipctl status"),

@@ -18,6 +18,8 @@ LEVELS = {
     "address": (WARNING, WARNING),
     "advertise": (CRITICAL, WARNING),
     "check": (WARNING, WARNING),
+    "clock": (WARNING, WARNING),
+    "unreached seed": (OK, OK),
     "crash": (WARNING, WARNING),
     "disk": (WARNING, WARNING),
     "down": (WARNING, WARNING),
