@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from gossipd.core.diagnosis.paths.background import CONNECTION_PACKETS
+from gossipd.core.diagnosis.paths.rounds import CONNECTION_PACKETS
 from gossipd.core.effects import Effect, OpenExchange, SendDatagram
 from tests.sim.faults import FAULTS, SICK, answer, new_cluster, status, troubles
 from tests.sim.host import Host
@@ -85,19 +85,18 @@ class CheckCosts:
             self._observe(host)
 
     def _observe(self, host: Host) -> None:
-        listeners = host.core.prober.tick_listeners
-        tick = listeners[-1]  # The diagnosis is constructed last.
+        advance = host.core.diagnosis.advance
 
-        def counting_tick(now: float, out: list[Effect]) -> None:
+        def counting_advance(now: float, out: list[Effect]) -> None:
             before = len(out)
-            tick(now, out)
+            advance(now, out)
             for effect in out[before:]:
                 if isinstance(effect, (SendDatagram, OpenExchange)):
                     packets = 1 if isinstance(effect, SendDatagram) else CONNECTION_PACKETS // 2
                     for name in (host.name, self._names[effect.to]):
                         self.packets[name, int(now / WINDOW_S)] += packets
 
-        listeners[-1] = counting_tick
+        host.core.diagnosis.advance = counting_advance
 
 
 def check_costs(run: Run) -> None:

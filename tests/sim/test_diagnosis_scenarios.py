@@ -8,8 +8,8 @@ from gossipd.core.addresses import pack_ip
 from gossipd.core.commands import CheckPaths, Join
 from gossipd.core.diagnosis.diagnosis import UNUSUAL_MAX
 from gossipd.core.diagnosis.evidence.hints import KEPT_INTERVALS
-from gossipd.core.diagnosis.paths.on_demand import SLOW_GAP_TIMEOUTS, WAITING_MAX
 from gossipd.core.diagnosis.paths.path import PINGS_KEPT
+from gossipd.core.diagnosis.paths.rounds import SLOW_GAP_TIMEOUTS, WAITING_MAX
 from gossipd.core.swim.config import PROFILES
 from gossipd.errors import CommandError
 from gossipd.model.advice import advise

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from math import inf
 
 from gossipd.core.addresses import Address, format_address
@@ -37,19 +36,11 @@ _ENDED_BY_ANY_SIGN = (TroubleCause.CRASH, TroubleCause.DOWN, TroubleCause.OVERLO
 class Findings:
     """The current findings about members, and about nodes that could not become members."""
 
-    def __init__(
-        self,
-        memberlist: Memberlist,
-        roster: Roster,
-        tester: Tester,
-        signs: Signs,
-        awaits_control: Callable[[str], bool],
-    ) -> None:
+    def __init__(self, memberlist: Memberlist, roster: Roster, tester: Tester, signs: Signs) -> None:
         self._memberlist = memberlist
         self._roster = roster
         self._tester = tester
         self._signs = signs
-        self._awaits_control = awaits_control
         self._seen_running: dict[str, float] = {}  # When each member was last seen to run while listed as failed.
         self._explained_at: dict[str, float] = {}  # When each member last had a finding.
 
@@ -88,7 +79,8 @@ class Findings:
                 continue
             self._explained_at[found.name] = now
             self._memberlist.states.probe_history.outages.pop(found.name, None)
-            if found.has_control:
+            # An unasked round has too few pings for a control of loss.
+            if found.has_control or (found.result.test is Test.LOSS and not found.alike):
                 names.append(found.name)
             if not found.has_control or found.result.test is Test.PING:
                 names.append(self._memberlist.config.name)
@@ -136,10 +128,6 @@ class Findings:
             paths = self._tester.paths.values() if finding.test is Test.LOSS else ()
             alike = tuple(other.name for other in paths if other.finding is None and other.lossy_at >= finding.since)
             findings.append(MemberFinding(name, path.address, finding, path.has_control, alike=alike))
-        # A single finding is held back while it is still open whether other members fail in the same way.
-        if len(findings) == 1 and not findings[0].has_control and self._awaits_control(findings[0].name):
-            if self._tester.paths[findings[0].name].confirmed_at > self._tester.last_round_end:
-                findings.clear()
         for member in self._roster.failed_members():
             if finding := self._finding_of_failed(member, now):
                 has_control = self._tester.has_control(member.name, finding)

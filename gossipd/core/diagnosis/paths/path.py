@@ -159,7 +159,6 @@ class Path:
     incoming_tcp: Trials = field(default_factory=Trials)
     round_trips: deque[Trial] = field(default_factory=lambda: deque(maxlen=TRIALS_KEPT))  # Probes are included.
 
-    rests_until: float = -inf  # Background tests send no trial before this time.
     refused_at: float = -inf  # The last time that the UDP port was refused.
     send_error: str = ""  # The reason why a packet last could not leave this machine.
     send_error_at: float = -inf
@@ -169,5 +168,5 @@ class Path:
     finding: Result | None = None  # The first test that fails.
     confirmed_at: float = -inf  # The last time that a finding was observed.
     has_control: bool = False  # By then, another member had passed the same test since the finding began.
-    lossy_at: float = -inf  # The last time that a background run ended with many lost pings, but too few for a finding.
+    lossy_at: float = -inf  # The last time that a round ended with many lost pings, but too few for a finding.
     passed_at: dict[Test, float] = field(default_factory=dict)  # When each test last passed in a way fit for a control.

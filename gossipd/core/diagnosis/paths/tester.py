@@ -72,7 +72,6 @@ class Tester:
         self.paths: dict[str, Path] = {}
         self._timely_acks: dict[str, float] = {}  # The last two members that acknowledged a probe in time.
         self.first_contact = inf  # The time at which another member was first up.
-        self.last_round_end = -inf  # The time at which the last round of thorough tests ended.
         self.undecided_at = -inf  # The last time that a test had no result because this process was short of CPU.
         self.read_clock: Callable[[float], ClockReading] = lambda now: ClockReading()
 

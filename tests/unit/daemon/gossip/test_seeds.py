@@ -79,17 +79,21 @@ async def test_a_seed_that_restarts_without_its_state_is_joined_again():
     ("count", "texts", "expected"),
     [
         (1, ["127.0.0.1", "127.0.0.9"], [("seeds", "alone, cannot join 127.0.0.9 (connection refused)")]),
-        (2, ["127.0.0.1", "127.0.0.9"], []),
+        (
+            2,
+            ["127.0.0.1", "127.0.0.9"],
+            [("unreached seed", "has not reached 127.0.0.9 (connection refused) of join.seeds")],
+        ),
         (1, ["127.0.0.1"], []),
     ],
 )
 @in_virtual_time
-async def test_a_seed_that_is_down_is_a_trouble_only_for_a_node_that_is_alone(count, texts, expected):
+async def test_a_seed_that_is_down_is_harmless_unless_the_node_is_alone(count, texts, expected):
     async with daemons(count, *texts) as (first, *_):
         await trio.sleep(15.0)
         for _ in range(100):
             await trio.sleep(0.1)
-            assert [(one["Cause"], one["Reason"]) for one in troubles(first)] == expected
+            assert [(one["Cause"], one["Reason"].partition(", so ")[0]) for one in troubles(first)] == expected
 
 
 @in_virtual_time

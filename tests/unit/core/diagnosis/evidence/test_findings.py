@@ -17,9 +17,8 @@ ANN = ("10.0.0.1", 7946)
 class Bench(Rig):
     def __init__(self, names=("ann", "bea", "cal"), **settings):
         super().__init__(*names, **settings)
-        self.awaits_control = False
         roster = self.node.serf.roster
-        self.findings = Findings(self.memberlist, roster, self.tester, self.signs, lambda name: self.awaits_control)
+        self.findings = Findings(self.memberlist, roster, self.tester, self.signs)
 
     def current(self):
         return {one.name: one.result.cause for one in self.findings.of_members(self.now)}
@@ -115,21 +114,6 @@ def test_a_finding_whose_control_came_later_must_be_observed_again(cause, expect
     assert bench.current() == expected
     bench.find("ann", cause=cause)
     assert bench.only().has_control and bench.only().is_up
-
-
-def test_a_single_finding_is_held_back_while_its_controls_are_tested_unless_a_round_has_confirmed_it():
-    bench = Bench()
-    bench.awaits_control = True
-    bench.find("ann", "tcp", "tcp")
-    assert bench.current() == {}
-    bench.tester.last_round_end = START
-    assert bench.current() == {"ann": "tcp"}
-    bench.tester.last_round_end = 0.0
-    bench.find("bea", "tcp", "tcp")
-    assert list(bench.current()) == ["ann", "bea"]
-    bench.passes("bea", "tcp")
-    bench.find("ann", "tcp", "tcp")
-    assert bench.current() == {"ann": "tcp"}
 
 
 @pytest.mark.parametrize(("test", "alike"), [("loss", ("bea",)), ("tcp", ())])

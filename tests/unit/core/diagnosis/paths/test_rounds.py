@@ -58,7 +58,7 @@ def test_a_round_finds_the_first_test_that_fails_and_ends_as_soon_as_it_can(
     results = rig.round()
     ann = results.pop("ann")
     assert (marks(ann), rig.troubles(), ann.lists_this_node) == (expected, troubles, is_reached)
-    assert rig.now - START == pytest.approx(duration_s, abs=0.021) and rig.tester.last_round_end == rig.now
+    assert rig.now - START == pytest.approx(duration_s, abs=0.021)
     assert [marks(result) for result in results.values()] == ["++++++++"] * 4
     assert rig.diagnosis.next_deadline() == inf
 

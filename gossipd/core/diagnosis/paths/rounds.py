@@ -1,10 +1,13 @@
-"""The thorough path tests that run when somebody asks, for `gossipctl status` and `gossipctl reachability`.
+"""Runs the path tests, for `gossipctl status` and `gossipctl reachability`, and unasked (background.py).
 
 A *round* tests a few members at the same time, so that each is a control for the others. It ends as soon as no test is
 open, and otherwise after `ROUND_TIMEOUTS` probe timeouts. One round runs at a time, and commands share it if they can.
 
 The test for loss needs hundreds of pings in that time. A member gets them only while its acks show that it keeps up.
 Any other member gets one ping every `SLOW_GAP_TIMEOUTS`, and only until it has acknowledged a few.
+
+A round that no command has asked for sends far fewer pings, so evidence of loss builds up over several of them. It
+gives way to a command.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from gossipd.core.diagnosis.paths.path import TESTS, Outcome, Path, Result, Test
 from gossipd.core.diagnosis.paths.tester import Tester, until_first_failure
 from gossipd.core.diagnosis.rules import wording
 from gossipd.core.diagnosis.rules.results import CONTROL_ACKS, LOSSY_EVIDENCE, Judge, describe
-from gossipd.core.effects import Effect, Reply
+from gossipd.core.effects import Effect, OpenExchange, Reply
 from gossipd.core.swim.config import SwimConfig
 from gossipd.errors import CommandError
 from gossipd.model.troubles import TroubleCause
@@ -44,6 +47,10 @@ ACKS_NEEDED = 32
 """A path passes the test for loss after this many acks, or equivalent evidence."""
 SPARED_ACKS_NEEDED = 2
 """The same number for a member that does not keep up."""
+UNASKED_PINGS_MAX = 15
+"""In an unasked round, a member gets at most this many pings, apart from those that accompany other trials."""
+CONNECTION_PACKETS = 10
+"""The packets of a TCP ping, from both sides."""
 HELPERS = 3
 """The number of members that are asked to ping one that does not respond."""
 PAUSE_S = 0.25
@@ -68,10 +75,15 @@ class _Round:
     may_repeat: bool  # True unless this round already repeats one during which this process stalled.
     results: dict[str, list[Result]] = field(default_factory=dict)  # By member name.
     has_seen_loss: bool = False
+    tests: tuple[Test, ...] = TESTS
+    is_routine: bool = False
+
+    def may_ping(self, path: Path) -> bool:
+        return bool(self.commands) or sum(ping.sent >= self.started for ping in path.pings.all) < UNASKED_PINGS_MAX
 
 
-class OnDemandTests:
-    """The state machine that carries out `CheckPaths` commands."""
+class Rounds:
+    """The state machine that carries out one round at a time."""
 
     def __init__(self, config: SwimConfig, tester: Tester, choose_targets: ChooseTargets) -> None:
         self._config = config
@@ -81,13 +93,16 @@ class OnDemandTests:
         self._round: _Round | None = None
         self._next_round = -inf
         self.next_step = inf
+        self.follow_up_packets = 0  # What this node has sent in the latest unasked round that was not routine.
 
     @property
     def is_running(self) -> bool:
-        return self._round is not None
+        return self._round is not None or bool(self._waiting)
 
     def request(self, names: tuple[str, ...], id: int, now: float) -> None:
         """Add a command to the current round if that tests the same members, or else to a later one."""
+        if self._round and not self._round.commands:
+            self._round = None
         current = self._round
         if len(self._waiting) + (len(current.commands) if current else 0) >= WAITING_MAX:
             raise CommandError(f"more than {WAITING_MAX} path tests are waiting")
@@ -97,6 +112,15 @@ class OnDemandTests:
         self._waiting[id] = names
         if current is None:
             self.next_step = max(now, self._next_round)
+
+    def start_unasked(self, targets: Targets, tests: tuple[Test, ...], now: float, *, is_routine: bool) -> None:
+        """Start a round with only these tests. No other may be running."""
+        paths = [self._tester.path(name, address, now) for name, address in targets]
+        ends = now + ROUND_TIMEOUTS * self._timeout_s()
+        self._round = _Round((), [], paths, now, ends, may_repeat=True, tests=tests, is_routine=is_routine)
+        self.next_step = now
+        if not is_routine:
+            self.follow_up_packets = 0
 
     def on_response(self, now: float) -> None:
         """Bring the next step forward if all small pings of the round have been acknowledged."""
@@ -120,9 +144,15 @@ class OnDemandTests:
             # The responses may be waiting to be read, so the members must not be blamed for them.
             for path in current.paths:
                 self._tester.paths.pop(path.name, None)
-            current = self._start(current.names, current.commands, now, may_repeat=False)
+            current.paths = []
+            if current.commands:
+                current = self._start(current.names, current.commands, now, may_repeat=False)
+        sent_before = len(out)
         if not self._step(current, now, out):
             self._end(current, now, out)
+        elif not current.commands and not current.is_routine:
+            for effect in out[sent_before:]:
+                self.follow_up_packets += CONNECTION_PACKETS // 2 if isinstance(effect, OpenExchange) else 1
 
     def _timeout_s(self) -> float:
         return min(self._config.probe_timeout_s, TIMEOUT_MAX_S)
@@ -139,12 +169,12 @@ class OnDemandTests:
         for path in current.paths:
             keeps_up = self._keeps_up(path, current.started)
             acks_needed = CONTROL_ACKS if current.has_seen_loss else ACKS_NEEDED
-            acks_needed = acks_needed if keeps_up else SPARED_ACKS_NEEDED
+            acks_needed = acks_needed if keeps_up and current.commands else SPARED_ACKS_NEEDED
             judge = self._tester.judge(path, current.started, now, acks_needed, self._timeout_s())
             if path.name in current.names:
                 results = [judge.result(test) for test in TESTS]
             else:
-                results = until_first_failure(judge)
+                results = until_first_failure(judge, current.tests)
             current.results[path.name] = results
             if judge.losses.evidence >= LOSSY_EVIDENCE and not current.has_seen_loss:
                 current.has_seen_loss = True  # The paths that have passed already are now needed as controls.
@@ -187,40 +217,49 @@ class OnDemandTests:
         due = max(now - SLOW_GAP_TIMEOUTS * timeout_s, current.started - STEP_S)
         effects_before = len(out)
 
-        wants_connection = not {Test.PING, Test.TCP, Test.LISTED, Test.INCOMING_TCP}.isdisjoint(tests)
+        # An unasked round connects to a silent member only once, after the first pings have gone unanswered.
+        is_first_try = path.connections.last_sent < current.started <= now - 2 * SLOW_GAP_TIMEOUTS * timeout_s
+        wants_connection = not {Test.TCP, Test.LISTED, Test.INCOMING_TCP}.isdisjoint(tests) or (
+            Test.PING in tests and bool(current.commands or Test.TCP in current.tests or is_first_try)
+        )
         connection_due = max(now - CONNECTION_GAP_TIMEOUTS * timeout_s, current.started - STEP_S)
         has_time = current.ends - now >= CONNECTION_TIMEOUTS * timeout_s
         if self._config.tcp_pings and wants_connection and has_time and path.connections.last_sent <= connection_due:
-            tester.connect(path, current.ends - 2 * STEP_S, now, out, call_back=True)
-        if (Test.SIZE in tests or Test.LISTED in tests) and path.padded.last_sent <= due:
+            call_back = Test.INCOMING_TCP in current.tests
+            tester.connect(
+                path, current.ends - 2 * STEP_S, now, out, call_back=call_back, padded=not current.is_routine
+            )
+        if not {Test.SIZE, Test.LISTED, Test.CLOCK}.isdisjoint(tests) and path.padded.last_sent <= due:
             tester.ping_padded(path, now, out)
         if Test.INCOMING_UDP in tests and path.incoming_udp.last_sent <= due:
             tester.request_ping(path, now, out)
         is_silent = Test.PING in tests and now >= current.started + timeout_s
         if is_silent and path.relayed.last_sent <= connection_due:
-            tester.ping_through_helpers(path, HELPERS, now, out)
+            tester.ping_through_helpers(path, HELPERS if current.commands else 1, now, out)
 
         # Every other trial is followed by a small ping, which shows that the member was responding at the time.
         needs_pings = Test.PING in tests or Test.LOSS in tests
         if needs_pings and keeps_up and self._wants_many_pings(current, judge):
-            for _ in range(PINGS_PER_STEP):
+            for _ in range(PINGS_PER_STEP if current.commands else 1):
                 tester.ping(path, now, out)
-        elif len(out) > effects_before or ((needs_pings or Test.DELAY in tests) and path.pings.last_sent <= due):
+        elif len(out) > effects_before or (
+            (needs_pings or Test.DELAY in tests) and path.pings.last_sent <= due and current.may_ping(path)
+        ):
             tester.ping(path, now, out)
 
     def _wants_many_pings(self, current: _Round, judge: Judge) -> bool:
         """Return True while there is time to find out whether a ping is lost."""
-        return judge.now + judge.wait_s < current.ends
+        return current.may_ping(judge.path) and judge.now + judge.wait_s < current.ends
 
     def _end(self, current: _Round, now: float, out: list[Effect]) -> None:
         """Record the findings of a round, and reply to its commands."""
         self._round = None
-        self._tester.last_round_end = now
         self.next_step = max(now, self._next_round) if self._waiting else inf
         for path in current.paths:
             results = current.results[path.name]
             judge = self._tester.judge(path, current.started, now, ACKS_NEEDED)
-            if not path.pings.passed_since(current.started) and results[0].outcome is Outcome.OPEN and not path.finding:
+            is_unexplained = not path.pings.passed_since(current.started) and results[0].outcome is Outcome.OPEN
+            if is_unexplained and current.commands and not path.finding:
                 # Nothing shows why, but the member has not proved to be well either.
                 observed = wording.UNEXPLAINED.format(duration_s=now - current.started)
                 results[0] = judge.allow_for_load(
