@@ -57,3 +57,11 @@ def format_duration(seconds: float) -> str:
             subunits = total_s % unit_s // subunit_s
             return f"{units}{unit}{subunits}{subunit}" if subunits else f"{units}{unit}"
     return f"{total_s}s"
+
+
+def rfc3339(moment: float) -> str:
+    """Format the Unix time `moment` as an RFC 3339 timestamp in UTC, with milliseconds."""
+    from time import gmtime, strftime
+
+    seconds, milliseconds = divmod(int(moment * 1000), 1000)
+    return f"{strftime('%Y-%m-%dT%H:%M:%S', gmtime(seconds))}.{milliseconds:03d}Z"

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from gossipd.config.check_url import PathOrUrl, Verification
-from gossipd.config.handlers import INTERVAL_S, TIMEOUT_S
+from gossipd.config.handlers import AFTER_S, INTERVAL_S, TIMEOUT_S
 from gossipd.config.services import CHECK_INTERVAL_S
 from gossipd.config.setting import COUNT_MAX, Setting
 from gossipd.config.value_types import (
@@ -322,7 +322,8 @@ HANDLER_SETTINGS: dict[str, Setting] = {
         "The events that run the script: member-join, member-leave, member-failed, member-update, member-reap, "
         "isolated, reconnected, user, user:NAME, query or query:NAME. The value * stands for all of these except "
         "isolated and reconnected. With the value members, the script receives the whole member list, once at "
-        "start-up and again after changes.",
+        "start-up and again after changes. With the value trouble, it runs when something that gossipctl status "
+        "reports has lasted for a while, and again when that is over.",
     ),
     "run": Setting(
         Text("a command for /bin/sh", pattern=r".*\S.*"),
@@ -357,12 +358,17 @@ HANDLER_SETTINGS: dict[str, Setting] = {
         "The minimum time between two runs of a members handler. The first change runs the script immediately, and "
         "further changes run it at most once per interval. Other handlers cannot have this key.",
     ),
+    "after": Setting(
+        Seconds(0.0),
+        AFTER_S,
+        "The time for which a trouble must last before a trouble handler runs. Other handlers cannot have this key.",
+    ),
     "once": Setting(
         Text(f'{_NAME_RULE}, such as "alert"', bytes_max=NAME_LENGTH_MAX, pattern=f"({_LABEL})?"),
         "",
         "Of the live members that have a handler with this name here, only the first by name runs the script. The "
         "script may still run twice, and it runs in each part of a split cluster. The key on may then list only member "
-        "events, user and members. If empty, every member runs the script.",
+        "events, user, members and trouble. If empty, every member runs the script.",
     ),
     "unsafe_names": Setting(
         Boolean(),

@@ -13,8 +13,11 @@ from gossipd.core.events import (
     MEMBER_UPDATE,
     MEMBERS,
     RECONNECTED,
+    TROUBLE,
     Event,
+    HandlerEvent,
     MemberEvent,
+    TroubleEvent,
     UserEvent,
 )
 from gossipd.errors import CommandError
@@ -24,7 +27,7 @@ USER = "user"
 QUERY = "query"
 CHECK = "check"
 """The value of SERF_EVENT for the script of a service's check. It is not an event, so no filter can name it."""
-EXPLICIT_ONLY_KINDS = (ISOLATED, RECONNECTED, MEMBERS)
+EXPLICIT_ONLY_KINDS = (ISOLATED, RECONNECTED, MEMBERS, TROUBLE)
 """The kinds that `*` does not match. Serf lacks them, so its scripts and clients would not expect them."""
 KINDS = (ANY, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_FAILED, MEMBER_UPDATE, MEMBER_REAP, USER, QUERY, *EXPLICIT_ONLY_KINDS)
 
@@ -39,13 +42,13 @@ _EVERYTHING: EventFilter = (ANY, "")
 def parse_filters(text: str) -> frozenset[EventFilter]:
     """Parse the comma-separated filters of an RPC stream, such as `member-join,user:deploy`. "" is the same as `*`.
 
-    The kind `members` is rejected, because only handlers can use it. Raises CommandError, with Serf's text for an
-    invalid filter.
+    `members` and `trouble` are rejected, because only handlers can use them. Raises CommandError, with Serf's text for
+    an invalid filter.
     """
     filters = frozenset(parse_filter(word) for word in (text or ANY).split(","))
     if len(filters) > FILTERS_MAX:
         raise CommandError(f"More than {FILTERS_MAX} event filters")
-    if (MEMBERS, "") in filters:
+    if (MEMBERS, "") in filters or (TROUBLE, "") in filters:
         raise CommandError("Invalid event filter")
     return filters
 
@@ -58,10 +61,12 @@ def parse_filter(word: str) -> EventFilter:
     return kind, name
 
 
-def kind_and_name(event: Event) -> EventFilter:
+def kind_and_name(event: HandlerEvent) -> EventFilter:
     """Return the kind and the name by which filters select `event`. A member event has the name ""."""
     if isinstance(event, MemberEvent):
         return event.kind, ""
+    if isinstance(event, TroubleEvent):
+        return TROUBLE, ""
     kind = USER if isinstance(event, UserEvent) else QUERY
     return kind, event.name
 

@@ -23,7 +23,7 @@ from gossipd.model.ranges import name_order
 from gossipd.model.services.tags import SERVICE_PREFIX
 from gossipd.model.shared_tags import SharedTag, find_shared_tags
 from gossipd.model.troubles import SPLIT_ADVICE, SPLIT_REASON, TroubleCause, first_few, traits_of
-from gossipd.text import pluralize
+from gossipd.text import pluralize, printable
 
 RECENT_S = 3600.0  # A group whose latest trouble is older than this is listed after the others.
 FORGET_MEMBERS_MIN = 10  # If this many machines have vanished one by one, they were probably meant to.
@@ -93,6 +93,14 @@ class TroubleGroup(NamedTuple, Generic[T]):
             return ""
         subject = "1 service is" if len(names) == 1 else f"{len(names)} services are"
         return f"{subject} down as a result: {first_few(names, names_max or len(names))}"
+
+    def own_reasons(self) -> list[str]:
+        """Return "WHO: REASON" for each trouble, if they say more than the group's. Silent members' do not."""
+        troubles = self.troubles
+        if self.cause in (TroubleCause.DOWN, TroubleCause.SPLIT) or len({one.plural_reason for one in troubles}) == 1:
+            return []
+        subjects = [one.members[0] if len(one.members) == 1 else f"{len(one.members)} members" for one in troubles]
+        return [printable(f"{who}: {one.reason}") for who, one in zip(subjects, troubles, strict=True)]
 
     @property
     def is_harmless(self) -> bool:

@@ -85,6 +85,8 @@ class CauseTraits(NamedTuple):
     """Nothing shows that the members still run."""
     may_be_load: bool = False
     """A test can find this cause from timeouts alone, which a shortage of CPU at either end produces too."""
+    is_local_fault: bool = False
+    """The trouble lies inside a machine, and is independent of whether members reach it."""
     is_logged: bool = True
     """The daemon logs the start and the end of the trouble. Most others are logged already, as member events."""
     is_shared: bool = True
@@ -106,20 +108,22 @@ CAUSES: dict[str, CauseTraits] = {
     TroubleCause.ADVERTISE: CauseTraits(
         cuts_off=True, prevents_joining=True, common_reason="running, but not responding at their advertised addresses"
     ),
-    TroubleCause.CHECK: CauseTraits(concerns_service=True),
-    TroubleCause.CLOCK: CauseTraits(common_reason="their clocks are wrong, so signed commands may be refused"),
+    TroubleCause.CHECK: CauseTraits(is_local_fault=True, concerns_service=True),
+    TroubleCause.CLOCK: CauseTraits(
+        is_local_fault=True, common_reason="their clocks are wrong, so signed commands may be refused"
+    ),
     TroubleCause.CRASH: CauseTraits(may_be_gone=True, is_logged=False, common_reason="gossipd is not running"),
-    TroubleCause.DISK: CauseTraits(),
+    TroubleCause.DISK: CauseTraits(is_local_fault=True),
     TroubleCause.DOWN: CauseTraits(may_be_load=True, may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN),
     TroubleCause.DRAINED: CauseTraits(is_harmless=True, concerns_service=True, is_logged=False),
     TroubleCause.FLAPPING: CauseTraits(common_reason="have stopped responding repeatedly"),
-    TroubleCause.HANDLER: CauseTraits(),
+    TroubleCause.HANDLER: CauseTraits(is_local_fault=True),
     TroubleCause.ISOLATED: CauseTraits(cuts_off=True, prevents_joining=True, is_logged=False),
     TroubleCause.KEY: CauseTraits(prevents_joining=True),
     TroubleCause.LEFT_OUT: CauseTraits(is_harmless=True, is_shared=False),
     TroubleCause.LOSS: CauseTraits(may_be_load=True, common_reason="packets are lost"),
     TroubleCause.MISSING: CauseTraits(may_be_gone=True),
-    TroubleCause.NAME: CauseTraits(common_reason="other machines use the same names"),
+    TroubleCause.NAME: CauseTraits(is_local_fault=True, common_reason="other machines use the same names"),
     TroubleCause.OUTAGE: CauseTraits(
         concerns_service=True, is_logged=False, common_reason="{service} is down; no instance is up"
     ),
@@ -132,16 +136,16 @@ CAUSES: dict[str, CauseTraits] = {
     ),
     TroubleCause.REJECTED: CauseTraits(cuts_off=True, prevents_joining=True),
     TroubleCause.RENAMED: CauseTraits(may_be_gone=True, common_reason="their addresses now belong to other members"),
-    TroubleCause.RESOURCES: CauseTraits(),
+    TroubleCause.RESOURCES: CauseTraits(is_local_fault=True),
     TroubleCause.RESTART: CauseTraits(is_harmless=True),
     TroubleCause.SEEDS: CauseTraits(is_searching=True, is_logged=False),
     TroubleCause.SERVICE: CauseTraits(concerns_service=True, is_logged=False, common_reason="{service} is down"),
-    TroubleCause.SETTINGS: CauseTraits(),
+    TroubleCause.SETTINGS: CauseTraits(is_local_fault=True),
     TroubleCause.SLOW: CauseTraits(may_be_load=True, common_reason="round trips take longer than the probe timeout"),
     TroubleCause.SPLIT: CauseTraits(may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN),
     TroubleCause.STARTING: CauseTraits(is_searching=True, is_logged=False),
     TroubleCause.STRANGER: CauseTraits(is_harmless=True),
-    TroubleCause.SUBSYSTEM: CauseTraits(),
+    TroubleCause.SUBSYSTEM: CauseTraits(is_local_fault=True),
     TroubleCause.TCP: CauseTraits(may_be_load=True, common_reason="UDP works, but TCP does not"),
     TroubleCause.UDP_HERE: CauseTraits(may_be_load=True),
     TroubleCause.UDP_THERE: CauseTraits(may_be_load=True),

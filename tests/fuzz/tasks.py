@@ -20,6 +20,7 @@ from gossipd.core.events import MEMBERS
 from gossipd.core.serf.messages import QueryMessage, UserEventMessage, encode_query, encode_user_event
 from gossipd.core.wire.messages import USER
 from gossipd.daemon.access import Permissions
+from gossipd.daemon.handlers.dispatch.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult
@@ -103,7 +104,12 @@ class DaemonRun:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(engine.run_timers, engine.node.serf)
                 dispatcher = await nursery.start(
-                    run_handlers, engine, FakeLauncher(self._rng), AlwaysReady(), trio.lowlevel.checkpoint
+                    run_handlers,
+                    engine,
+                    FakeLauncher(self._rng),
+                    AlwaysReady(),
+                    trio.lowlevel.checkpoint,
+                    AlertSources(list, ""),
                 )
                 dispatcher.start(self._handlers())
                 rpc = await nursery.start(run_rpc, daemon.backend(), [listener], daemon.ring)

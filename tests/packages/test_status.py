@@ -27,6 +27,7 @@ def web1(cluster):
     web1.write("/usr/sbin/sendmail", SENDMAIL, 0o755)
     for path, text in files_of("monitoring.md").items():
         web1.write(path, text)
+    web1.run("sed s/30s/2s/ /usr/share/gossipd/examples/alert-mail.toml >/etc/gossipd/alert-mail.toml")
     web1.run("gossipctl reload; systemctl daemon-reload")
     web1.run("systemctl enable --now gossipd-metrics.timer gossipd-http.socket")
     assert web1.run("systemctl show --value -p CollectMode gossipd-http@any.service") == "inactive-or-failed\n"
@@ -52,7 +53,8 @@ def test_the_status_of_the_service_names_the_member_and_the_cause(web1):
 
 def test_a_handler_mails_the_failed_member_and_the_reason(web1):
     mail = web1.wait("grep -q web2 /tmp/mail && cat /tmp/mail", SOON_S)
-    assert re.fullmatch(r"to -i root\nSubject: member-failed\n\nweb2: declared dead by web\d: port refused, .*\n", mail)
+    assert mail.startswith("to -i -t\nTo: root\nSubject: Trouble: web2: gossipd is not running\n")
+    assert "on web2, run: journalctl" in mail
 
 
 def test_the_plug_in_works_for_a_user_who_may_only_read(web1):

@@ -73,7 +73,7 @@ def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
     promtool("check", "metrics", text=metrics)
     assert f"{instances('up')} 1\n" in metrics
     (tmp_path / "rules").write_text(FILES[RULES])
-    assert "SUCCESS: 9 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
+    assert "SUCCESS: 10 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
 
 
 @pytest.mark.parametrize(
@@ -108,6 +108,11 @@ def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
         ),
         ({'gossipd_troubles{cause="check"}': "1x20"}, ["GossipdTrouble"]),
         ({"gossipd_members": "3x5"}, ["GossipdStopped"]),
+        ({'gossipd_members{zone="a"}': "3x5", 'gossipd_members{zone="b"}': "_x5 3x15"}, []),
+        ({"gossipd_members": "3x5", 'gossipd_members{instance="new"}': "_x5 3x15"}, []),
+        ({"gossipd_members": "3x5", 'gossipd_members{instance="web2"}': "3x20"}, ["GossipdStopped"]),
+        ({instances("up"): "2 1 " * 10 + "2", instances("down"): "0 1 " * 10 + "0"}, ["GossipdServiceFlapping"]),
+        ({instances("up"): "2x20", instances("down"): "0x5 1 0 1 0x12"}, []),
         ({"gossipd_members": "1x20"}, ["GossipdAlone"]),
         ({"gossipd_members": "3x20", "gossipd_flaps_total": "0+1x20"}, ["GossipdFlapping"]),
     ],
@@ -120,7 +125,8 @@ def test_each_alert_fires_only_for_its_own_trouble(series, alerts, tmp_path):
 
     def labelled(metric):
         name, _, labels = metric.rstrip("}").partition("{")
-        return f'{name}{{{labels}{"," * bool(labels)}instance="web1",job="gossipd"}}'
+        instance = "" if "instance=" in labels else 'instance="web1",'
+        return f'{name}{{{labels}{"," * bool(labels)}{instance}job="gossipd"}}'
 
     values = [{"series": labelled(metric), "values": value} for metric, value in series.items()]
     (tmp_path / "test").write_text(

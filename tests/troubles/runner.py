@@ -24,7 +24,7 @@ POLL_S = 2.0
 EARLY, LATE, REPAIRED = f"{EARLY_S:g} s", f"{LATE_S:g} s", "repaired"
 
 # Starting a daemon takes CPU time, and too many starts at once would stall the daemons of other rows.
-_starting = threading.Semaphore(1)
+starting = threading.Semaphore(1)
 
 
 @dataclass(frozen=True)
@@ -127,7 +127,7 @@ def healthy_cluster(row: Row, checkout: Path = ROOT) -> Iterator[Trial]:
     The daemons die with the thread that started them, so one thread must run the whole trial.
     """
     with Lab() as lab:
-        with _starting:
+        with starting:
             cluster = Cluster(lab, checkout, row.ipv6, row.port)
             row.prepare(cluster)
             founders = [machine for machine in (SERF, *DAEMONS) if machine not in row.newcomers]

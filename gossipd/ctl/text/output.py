@@ -170,11 +170,3 @@ def colored(text: str, color: str) -> str:
 def elapsed_ms(started: float) -> float:
     """Return the milliseconds that have passed since `started`, which is in monotonic seconds."""
     return round((monotonic() - started) * 1000, 3)
-
-
-def rfc3339(moment: float) -> str:
-    """Format the Unix time `moment` as an RFC 3339 timestamp in UTC, with milliseconds."""
-    from time import gmtime, strftime
-
-    seconds, milliseconds = divmod(int(moment * 1000), 1000)
-    return f"{strftime('%Y-%m-%dT%H:%M:%S', gmtime(seconds))}.{milliseconds:03d}Z"

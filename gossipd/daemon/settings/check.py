@@ -71,6 +71,7 @@ def settings_warnings(config: Config, paths: Iterable[str]) -> Iterator[str]:
     """Yield warnings for settings that are valid but probably unintended. `paths` are the values of --config."""
     yield from handler_warnings(config.handlers)
     yield from unsigned_warnings(config.handlers)
+    yield from once_warnings(config.handlers)
     yield from check_warnings(config.services)
     yield from redirection_warnings(config)
     yield from unit_warnings(config.services)
@@ -193,6 +194,16 @@ def unsigned_warnings(handlers: Sequence[Handler]) -> Iterator[str]:
                 f"handler {abbreviate(script)}: has signers in one handler but not in another, through which every "
                 "member of the cluster may be able to run it"
             )
+
+
+def once_warnings(handlers: Sequence[Handler]) -> Iterator[str]:
+    """Yield a warning for each `once` that looks like a switch, although it is a name."""
+    for handler in handlers:
+        start = f'handler {abbreviate(handler.script)}: once = "{handler.once}" is a name'
+        if handler.once in ("no", "n", "false", "off", "0", "none", "never"):
+            yield f"{start}, so only one member runs the script; to run it on every member, remove the line"
+        elif handler.once in ("yes", "y", "true", "on", "1"):
+            yield f'{start}, which ties together all handlers that have it; use one of its own, such as once = "mail"'
 
 
 def check_warnings(services: Iterable[Service]) -> Iterator[str]:

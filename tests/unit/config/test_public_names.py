@@ -31,7 +31,8 @@ SETTING_NAMES = """
     serf.queue_check_interval serf.queue_depth_warning serf.max_queue_depth serf.min_queue_depth serf.event_buffer
     serf.query_buffer serf.user_event_size_limit serf.query_size_limit serf.query_response_size_limit
     serf.query_timeout_mult serf.resolve_name_conflicts serf.coordinates serf.validate_node_names
-    handler.on handler.run handler.user handler.signers handler.queue handler.timeout handler.interval handler.once
+    handler.on handler.run handler.user handler.signers handler.queue handler.timeout handler.interval handler.after
+    handler.once
     handler.unsafe_names
     service.name service.port service.http service.tls_verify service.run service.user service.unit
     service.interval service.timeout service.fall service.rise
@@ -44,7 +45,18 @@ def test_the_settings_have_their_published_names():
 
 
 def test_the_fields_of_a_handler_have_the_names_under_which_the_handler_service_stores_them():
-    stored = ["filters", "script", "timeout_s", "unsafe_names", "user", "queue", "interval_s", "once", "signers"]
+    stored = [
+        "filters",
+        "script",
+        "timeout_s",
+        "unsafe_names",
+        "user",
+        "queue",
+        "interval_s",
+        "once",
+        "signers",
+        "after_s",
+    ]
     assert [field.name for field in fields(Handler)] == stored
 
 

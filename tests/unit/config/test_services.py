@@ -104,7 +104,10 @@ def test_a_name_is_unique_across_files(read):
         (f'[node]\ntags = {{x = "{"x" * 480}"}}\n' + WEB, "node.tags: .* room for services"),
         ("".join(WEB.replace("web", f"web{number:02}") for number in range(17)), "17 services do not fit"),
         ('[[handler]]\nrun = "x"\nonce = "alert"', 'once: needs the key "on"'),
-        ('[[handler]]\nrun = "x"\non = ["user", "query:x"]\nonce = "alert"', "only member events, user or members"),
+        (
+            '[[handler]]\nrun = "x"\non = ["user", "query:x"]\nonce = "alert"',
+            "only member events, user, members or trouble",
+        ),
         ('[[handler]]\nrun = "x"\non = ["isolated"]\nonce = "alert"', "only member events"),
         ('[[handler]]\nrun = "x"\non = ["user"]\nonce = true', 'such as "alert"'),
         ('[[handler]]\nrun = "x"\non = ["check"]', "handler.on: expected"),

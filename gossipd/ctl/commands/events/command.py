@@ -14,14 +14,14 @@ from gossipd.ctl.cli.arguments import Arguments, UsageError, options_of
 from gossipd.ctl.commands.members.command import member_json, tags_text
 from gossipd.ctl.connection import connect, is_local_daemon
 from gossipd.ctl.event_lines import KIND_WIDTH, Change, ChangeFormatter, journal_change
-from gossipd.ctl.text.output import COLORS, CommandFailed, Exit, colored, colors_wanted, json_line, rfc3339, warn
+from gossipd.ctl.text.output import COLORS, CommandFailed, Exit, colored, colors_wanted, json_line, warn
 from gossipd.ctl.text.payload import payload_json, payload_lines
 from gossipd.ctl.text.progress import exit_when_reader_closes
 from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.tables import note_on_cuts
 from gossipd.ctl.text.terminal import COLUMNS_DEFAULT, terminal_size
 from gossipd.ctl.text.wrapping import fill_lines
-from gossipd.text import printable
+from gossipd.text import printable, rfc3339
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

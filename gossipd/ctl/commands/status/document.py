@@ -6,9 +6,8 @@ from collections.abc import Iterable
 
 from gossipd.client.blocking import Trouble
 from gossipd.client.operations.health import Report
-from gossipd.ctl.text.output import rfc3339
 from gossipd.model.trouble_groups import TroubleGroup, by_importance, group_troubles
-from gossipd.text import printable
+from gossipd.text import printable, rfc3339
 
 
 def status_json(report: Report, now: float) -> dict[str, object]:

@@ -119,7 +119,7 @@ def _group_paragraph(group: TroubleGroup[Trouble], now: float, room: Room) -> _P
     title = _title_lines(f"{who or pluralize(len(group.members), noun)}: {reason}", duration, columns)
     body = [line for tag in group.shared_tags for line in wrap(tag.describe(len(group.members)), columns, INDENT)]
 
-    reasons = _own_reasons(group)
+    reasons = group.own_reasons()
     is_cut = room.rows is not None and len(reasons) > REASONS_MAX
     if is_cut:
         reasons = []
@@ -177,15 +177,6 @@ def _duration(group: TroubleGroup[Trouble], now: float) -> str:
     if group.cause == TroubleCause.OWN_OVERLOAD:  # The overload is over, and its reason says how long it lasted.
         return f"({age} ago)"
     return f"(for {age})" if now - group.since >= 1 else ""
-
-
-def _own_reasons(group: TroubleGroup[Trouble]) -> list[str]:
-    """Return "WHO: REASON" for each trouble, if they say more than the group's. Those of silent members do not."""
-    troubles = group.troubles
-    if group.cause in (TroubleCause.DOWN, TroubleCause.SPLIT) or len({one.plural_reason for one in troubles}) == 1:
-        return []
-    subjects = [one.members[0] if len(one.members) == 1 else f"{len(one.members)} members" for one in troubles]
-    return [printable(f"{who}: {one.reason}") for who, one in zip(subjects, troubles, strict=True)]
 
 
 def _advice_lines(advice: Advice, columns: int, indent: str) -> list[str]:

@@ -3,7 +3,7 @@
 This is the entry point of the package. ordering.py decides when a queued run may start, executor.py runs and logs it,
 and a launcher (launcher.py) starts the process. `members` handlers do not run once for each event; see reconciler.py.
 The settings of a handler, including its default timeout, are in config/handlers.py. faults.py decides when a handler
-is a fault. Events for handlers with `once` pass through standby.py first.
+is a fault. Events for handlers with `once` pass through standby.py first. alerter.py runs `trouble` handlers.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from gossipd.core.commands import Report, Respond, ScriptResult
 from gossipd.core.event_filters import ANY, QUERY
 from gossipd.core.events import MEMBER_FAILED, MEMBER_LEAVE, MEMBER_REAP, MEMBERS, Event, MemberEvent, QueryEvent
 from gossipd.daemon.engine import Engine
+from gossipd.daemon.handlers.dispatch.alerter import Alerter, AlertSources, trouble_handlers
 from gossipd.daemon.handlers.dispatch.executor import Executor, SaveSnapshot
 from gossipd.daemon.handlers.dispatch.reconciler import Reconciler
 from gossipd.daemon.handlers.dispatch.standby import Standby
@@ -80,6 +81,7 @@ class Dispatcher:
         launcher: Launcher,
         readiness: ViewReadiness,
         save_snapshot: SaveSnapshot,
+        alert_sources: AlertSources,
         tasks: Tasks,
     ) -> None:
         """All runs are started in `tasks`, which `close` cancels after a grace period."""
@@ -94,6 +96,8 @@ class Dispatcher:
         self._bodies_bytes = 0  # This is what counts towards BODIES_BYTES_MAX.
         self._held_output_bytes = 0  # The long outputs that wait for other scripts of their queries have this size.
         self._reconcilers: dict[Handler, Reconciler] = {}
+        self._alert_sources = alert_sources
+        self._alerters: dict[str, Alerter] = {}
         self._standby = Standby(engine, readiness, tasks, self._run_once_handlers)
         self._drop_warnings = Throttle()
         self._unsafe_name_warnings = Throttle()
@@ -117,6 +121,7 @@ class Dispatcher:
         self._executor.validate(handlers)
         self._standby.set_names([handler.once for handler in handlers if handler.once])
         self._update_reconcilers()
+        self._update_alerters()
 
     async def confirm_handlers(self, *, has_checks: bool = False) -> None:
         """Tell the launcher to keep the current handlers and check commands even if the settings files become invalid.
@@ -146,6 +151,17 @@ class Dispatcher:
                 reconciler = Reconciler(self._engine, handler, self._executor, self._readiness, self._standby)
                 self._reconcilers[handler] = reconciler
                 self._tasks.start(reconciler.run)
+
+    def _update_alerters(self) -> None:
+        """Keep an alerter for each `trouble` handler. One whose handler was edited remembers what it has sent."""
+        wanted = {} if self._closing.is_set() else trouble_handlers(self._handlers)
+        for key in self._alerters.keys() - wanted.keys():
+            self._alerters.pop(key).stop()
+        for key, handler in wanted.items():
+            if key not in self._alerters:
+                self._alerters[key] = Alerter(self._engine, key, handler, self._executor, self._alert_sources)
+                self._tasks.start_loop(self._alerters[key].run)
+            self._alerters[key].handler = handler
 
     def run_members_handlers(self) -> None:
         """Request a run of every `members` handler, because the members or a template may have changed."""
@@ -408,6 +424,7 @@ class Dispatcher:
         self._standby.stop()
         self._closing.set()
         self._update_reconcilers()
+        self._update_alerters()
         self._executor.stop()
         self._tasks.cancel_scope.deadline = trio.current_time() + STOP_GRACE_S
         await self._closed.wait()
@@ -432,12 +449,13 @@ async def run_handlers(
     launcher: Launcher,
     readiness: ViewReadiness,
     save_snapshot: SaveSnapshot,
+    alert_sources: AlertSources,
     *,
     task_status: trio.TaskStatus[Dispatcher] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run the handler subsystem: pass a new `Dispatcher` to `task_status`, and host its tasks until it is closed."""
     async with open_tasks(engine.guard) as tasks:
-        dispatcher = Dispatcher(engine, launcher, readiness, save_snapshot, tasks)
+        dispatcher = Dispatcher(engine, launcher, readiness, save_snapshot, alert_sources, tasks)
         task_status.started(dispatcher)
         async with open_tasks(engine.guard) as watching:
             watching.start_loop(launcher.watch_availability)

@@ -17,7 +17,7 @@ import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import kind_and_name
-from gossipd.core.events import Event, MemberEvent, QueryEvent
+from gossipd.core.events import HandlerEvent, MemberEvent, QueryEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.faults import HandlerFaults
 from gossipd.daemon.handlers.launch.environment import event_variables, standard_input
@@ -99,7 +99,7 @@ class Executor:
         return nullcontext() if _is_cancel(handler, query) else self.enqueue(handler, members=None)
 
     async def run(
-        self, handler: Handler, event: Event, ticket: Ticket, on_start: Callable[[], None] | None = None
+        self, handler: Handler, event: HandlerEvent, ticket: Ticket, on_start: Callable[[], None] | None = None
     ) -> ProcessResult | None:
         """Wait for the runs ahead of `ticket`, call `on_start`, run the script for `event` and return its result.
 
@@ -120,7 +120,7 @@ class Executor:
             raise
         return result
 
-    async def _run_now(self, handler: Handler, event: Event) -> ProcessResult | None:
+    async def _run_now(self, handler: Handler, event: HandlerEvent) -> ProcessResult | None:
         """Save the snapshot, start the script and wait for it. Log and count whatever happens."""
         if isinstance(event, QueryEvent) and handler.signers and not event.signature:
             return self._report_refusal(handler, event, missing_signature())
@@ -161,13 +161,15 @@ class Executor:
             raise
         return result
 
-    def _with_current_signers(self, handler: Handler, event: Event) -> Handler:
+    def _with_current_signers(self, handler: Handler, event: HandlerEvent) -> Handler:
         """Return `handler`, or its successor if a reload has added or changed `signers` while its query was queued."""
         if not isinstance(event, QueryEvent) or handler in self._signed_handlers:
             return handler
         return next(iter(signed_counterparts(self._signed_handlers, handler, event.name)), handler)
 
-    async def _start(self, handler: Handler, event: Event, environment: dict[bytes, bytes], stdin: bytes) -> Finish:
+    async def _start(
+        self, handler: Handler, event: HandlerEvent, environment: dict[bytes, bytes], stdin: bytes
+    ) -> Finish:
         """Pass a run to the launcher, with the query's signature if the handler needs one. Raises HandlerError."""
         if not isinstance(event, QueryEvent):
             return await self._launcher.start(handler, environment, stdin, b"")
@@ -177,7 +179,7 @@ class Executor:
         claim = Claim(event.signature, node.name, node.config.swim.cluster, self._engine.tags)
         return await self._launcher.start_signed(handler, environment, stdin, event.token, claim)
 
-    async def _wait_for_result(self, finish: Finish, handler: Handler, event: Event) -> ProcessResult | None:
+    async def _wait_for_result(self, finish: Finish, handler: Handler, event: HandlerEvent) -> ProcessResult | None:
         """Return the result of a started script, or None if the daemon is stopping and the script outlives it."""
         with trio.CancelScope() as scope:
             self._result_scopes.add(scope)
@@ -216,7 +218,7 @@ class Executor:
 
     # Logging
 
-    def _log_result(self, handler: Handler, event: Event, result: ProcessResult) -> None:
+    def _log_result(self, handler: Handler, event: HandlerEvent, result: ProcessResult) -> None:
         """Log a script's result, and count it if it is a failure or a timeout."""
         # `serf agent` builds Serf's log lines from these fields.
         extra = {"script": handler.script, "event": kind_and_name(event)[0], "outcome": result}
@@ -240,14 +242,14 @@ class Executor:
                 extra=extra,
             )
 
-    def _report_error(self, summary: str, handler: Handler, event: Event, error: HandlerError) -> ProcessResult:
+    def _report_error(self, summary: str, handler: Handler, event: HandlerEvent, error: HandlerError) -> ProcessResult:
         """Count and log a run that has no exit status, and return a failed result that stands in for it."""
         self._engine.count("handler failures")
         self.faults.note_error(handler, event, error)
         log.warning("handler %s %s error=%r", summary, describe_run(handler, event), str(error))
         return not_run(str(error))
 
-    def _report_refusal(self, handler: Handler, event: Event, refusal: Refused) -> ProcessResult:
+    def _report_refusal(self, handler: Handler, event: HandlerEvent, refusal: Refused) -> ProcessResult:
         """Count a query that was refused, log it unless one was logged recently, and return the result for it."""
         self._engine.count("handler refusals")
         if isinstance(refusal, CannotVerify):
@@ -258,7 +260,7 @@ class Executor:
             log.warning("signature refused %s reason=%r%s", describe_run(handler, event), refusal.reason, suffix)
         return replace(not_run(str(refusal)), refused=True)
 
-    def _warn_of_near_timeout(self, handler: Handler, event: Event) -> None:
+    def _warn_of_near_timeout(self, handler: Handler, event: HandlerEvent) -> None:
         """Warn that a running script has used most of its timeout, unless that was logged for it recently."""
         suppressed = self._near_timeout_warnings.admit(handler.script, self._engine.clock())
         if suppressed is not None:
@@ -283,17 +285,17 @@ class Executor:
             )
 
 
-def _is_cancel(handler: Handler, event: Event) -> bool:
+def _is_cancel(handler: Handler, event: HandlerEvent) -> bool:
     return bool(handler.signers and isinstance(event, QueryEvent) and run_to_cancel(event.name, event.payload or b""))
 
 
-async def _standard_input_in_slices(event: Event) -> bytes:
+async def _standard_input_in_slices(event: HandlerEvent) -> bytes:
     """Return a script's input, and let other tasks run while a long member list is formatted."""
     if not isinstance(event, MemberEvent):
         return standard_input(event)
     return b"".join(await map_in_slices(lambda part: standard_input(MemberEvent(event.kind, part)), event.members))
 
 
-def _log_stopped(handler: Handler, event: Event, program: str) -> None:
+def _log_stopped(handler: Handler, event: HandlerEvent, program: str) -> None:
     """Log that a run was cut short by an ordinary stop of `program`."""
     log.info("handler cancelled because %s is stopping %s", program, describe_run(handler, event))

@@ -21,7 +21,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from gossipd.config.handlers import Handler
-from gossipd.core.events import MEMBERS, Event, MemberEvent, QueryEvent
+from gossipd.core.events import MEMBERS, HandlerEvent, MemberEvent, QueryEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.launch.launcher import Launcher, ServiceUnreachable
 from gossipd.daemon.handlers.launch.log_text import abbreviate
@@ -127,7 +127,7 @@ class HandlerFaults:
         self._faults.clear((record, "cannot run"))
         return ""
 
-    def note_result(self, handler: Handler, event: Event, result: ProcessResult) -> None:
+    def note_result(self, handler: Handler, event: HandlerEvent, result: ProcessResult) -> None:
         """Record how a script has ended."""
         record = self._records.get(handler)
         if record is None:
@@ -151,7 +151,7 @@ class HandlerFaults:
         elif record.last_failed_for_query:  # The script has answered, so it no longer fails for queries.
             self._end_failures(record, event)
 
-    def note_error(self, handler: Handler, event: Event, error: HandlerError) -> None:
+    def note_error(self, handler: Handler, event: HandlerEvent, error: HandlerError) -> None:
         """Record a run that has no exit status."""
         record = self._records.get(handler)
         if record is None:
@@ -163,7 +163,7 @@ class HandlerFaults:
         if _updates_files(event) or not (record.cannot_run or isinstance(error, ServiceUnreachable)):
             self._note_failure(handler, event, "could not be carried out", advise(str(error)))
 
-    def note_cannot_verify(self, handler: Handler, event: Event, refusal: CannotVerify) -> None:
+    def note_cannot_verify(self, handler: Handler, event: HandlerEvent, refusal: CannotVerify) -> None:
         """Record that a query was refused because of a fault on this machine."""
         if handler in self._records:
             self.verify_can_run(handler)
@@ -181,7 +181,7 @@ class HandlerFaults:
         )
         self._faults.recur((self._records[handler], "drops"), fault, times=1)
 
-    def _note_failure(self, handler: Handler, event: Event, outcome: str, advice: Advice) -> None:
+    def _note_failure(self, handler: Handler, event: HandlerEvent, outcome: str, advice: Advice) -> None:
         """Report a failed run if that makes the handler a fault. `outcome` follows the words "its last run"."""
         record = self._records[handler]
         if _updates_files(event):
@@ -195,7 +195,7 @@ class HandlerFaults:
             fault = self.fault(handler, f"keeps failing: its last run {outcome}", advice)
             self._faults.report((record, "fails"), fault, for_s=FAILURE_KEPT_S)
 
-    def _end_failures(self, record: _Record, event: Event) -> None:
+    def _end_failures(self, record: _Record, event: HandlerEvent) -> None:
         """End the fault that a good run for `event` disproves."""
         if _updates_files(event):
             self._faults.clear((record, "stale"))
@@ -270,6 +270,6 @@ def _events(handler: Handler) -> str:
     return ",".join(f"{kind}:{name}" if name else kind for kind, name in handler.filters)
 
 
-def _updates_files(event: Event) -> bool:
+def _updates_files(event: HandlerEvent) -> bool:
     """Return True if `event` is that of a `members` handler."""
     return isinstance(event, MemberEvent) and event.kind == MEMBERS

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import kind_and_name
-from gossipd.core.events import MEMBER_JOIN, Event, MemberEvent, QueryEvent, UserEvent
+from gossipd.core.events import MEMBER_JOIN, HandlerEvent, MemberEvent, QueryEvent, TroubleEvent, UserEvent
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import Member
 from gossipd.model.handlers import script_input
@@ -16,7 +16,10 @@ from gossipd.text import to_bytes
 RPC_VARIABLE = b"GOSSIPCTL_RPC"
 """This variable tells `gossipctl` in a script the address of the daemon that runs the script."""
 REASON_VARIABLE = b"GOSSIPD_REASON"
-"""This variable says why the members of an event failed or left."""
+"""This variable says why the members of an event failed or left, or sums up an alert."""
+STATE_VARIABLE = b"GOSSIPD_TROUBLE"
+TEXT_VARIABLE = b"GOSSIPD_TEXT"
+"""These variables say whether an alert has begun or is over, and have its text."""
 SIGNER_VARIABLE = b"GOSSIPD_SIGNER"
 """This variable names the key that has signed a query. Only the verifier sets it, so it is never inherited."""
 ROLE_TAG = "role"
@@ -42,7 +45,7 @@ def scripts_by_filter(handlers: tuple[Handler, ...]) -> dict[str, str]:
     return {f"{kind}:{name}": handler.script for handler in handlers for kind, name in handler.filters}
 
 
-def event_variables(event: Event, node_name: str, tags: Mapping[str, str]) -> dict[bytes, bytes]:
+def event_variables(event: HandlerEvent, node_name: str, tags: Mapping[str, str]) -> dict[bytes, bytes]:
     """Return the environment variables that describe `event` and this node, which has the name `node_name` and `tags`.
 
     NUL bytes are dropped, because an environment cannot hold them. If several tags map to one variable, the tag whose
@@ -61,6 +64,10 @@ def event_variables(event: Event, node_name: str, tags: Mapping[str, str]) -> di
             values[REASON_VARIABLE.decode()] = "; ".join(reasons)[:REASONS_MAX]
     elif isinstance(event, QueryEvent):
         values |= {"SERF_QUERY_NAME": event.name, "SERF_QUERY_LTIME": str(event.ltime)}
+    elif isinstance(event, TroubleEvent):
+        values[STATE_VARIABLE.decode()] = event.state
+        values[REASON_VARIABLE.decode()] = event.summary
+        values[TEXT_VARIABLE.decode()] = event.text
     for name in sorted(tags):
         values["SERF_TAG_" + variable_name(name)] = tags[name]
     return {to_bytes(key): to_bytes(value).replace(b"\0", b"") for key, value in values.items()}
@@ -79,7 +86,7 @@ def has_safe_name(member: Member) -> bool:
     return SAFE_NAME.fullmatch(member.name) is not None
 
 
-def standard_input(event: Event) -> bytes:
+def standard_input(event: HandlerEvent) -> bytes:
     """Return a script's input: a line for each member, or the payload, which ends in a newline unless it is empty."""
     if isinstance(event, MemberEvent):
         return b"".join(map(member_line, event.members))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import kind_and_name
-from gossipd.core.events import Event, MemberEvent
+from gossipd.core.events import HandlerEvent, MemberEvent, TroubleEvent
 
 # A longer script is abbreviated to this many characters. The handler's settings have the full text.
 SCRIPT_CHARACTERS_MAX = 80
@@ -26,12 +26,14 @@ def abbreviate(script: str) -> str:
     return line[:head_characters] + _ELLIPSIS + line[-SCRIPT_TAIL_CHARACTERS:]
 
 
-def describe_run(handler: Handler, event: Event) -> str:
+def describe_run(handler: Handler, event: HandlerEvent) -> str:
     """Return the fields that identify a run in the daemon's log, such as `script='x.sh' event=user:deploy ltime=7`."""
     kind, name = kind_and_name(event)
     script = abbreviate(handler.script)
     if isinstance(event, MemberEvent):
         return f"script={script!r} event={kind} members={len(event.members)}"
+    if isinstance(event, TroubleEvent):
+        return f"script={script!r} event={kind} state={event.state}"
     return f"script={script!r} event={kind}:{name} ltime={event.ltime}"
 
 

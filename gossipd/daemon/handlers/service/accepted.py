@@ -20,7 +20,7 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import Any
 
-from gossipd.config.handlers import Handler
+from gossipd.config.handlers import AFTER_S, Handler
 from gossipd.config.loader import config_files, load
 from gossipd.config.source import MissingFile, read_json, read_text
 from gossipd.core.event_filters import ANY, QUERY
@@ -78,8 +78,10 @@ class AcceptedHandlers:
             )
 
     def _record_of(self, handler: Handler) -> dict[str, Any]:
-        """Return a handler as it is stored. Earlier versions can read it only if it has no `signers`."""
+        """Return a handler as it is stored. Earlier versions can read it only if it has no `signers` or `after`."""
         fields = asdict(handler)
+        if handler.after_s == AFTER_S:
+            del fields["after_s"]
         if handler.signers:
             fields[_NODE_NAME] = self._node_name
         else:

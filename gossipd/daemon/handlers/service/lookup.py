@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from gossipd.config.handlers import Handler
 from gossipd.config.loader import config_files, handlers_in, read_source
 from gossipd.core.event_filters import CHECK, QUERY, USER, matches_kind_and_name
+from gossipd.core.events import TROUBLE
 from gossipd.daemon.handlers.launch.environment import SAFE_NAME
 from gossipd.daemon.handlers.launch.user import ROOT_UID, HandlerError
 from gossipd.daemon.handlers.service.protocol import Request
@@ -80,7 +81,7 @@ def allows(handler: Handler, request: Request) -> bool:
         (handler.script, handler.user) == (request.script, request.user)
         and bool(handler.signers or not request.signers)
         and matches_kind_and_name(handler.filters, *request.event)
-        and (handler.unsafe_names or request.event[0] in (USER, QUERY) or has_safe_names(request.stdin))
+        and (handler.unsafe_names or request.event[0] in (USER, QUERY, TROUBLE) or has_safe_names(request.stdin))
     )
 
 

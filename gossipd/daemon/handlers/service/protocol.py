@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 import trio
 
 from gossipd.core.event_filters import QUERY, USER, EventFilter
-from gossipd.core.events import MEMBERS
+from gossipd.core.events import MEMBERS, TROUBLE
 from gossipd.core.wire.codec import (
     pack,
     take_bool,
@@ -25,7 +25,7 @@ from gossipd.core.wire.codec import (
     take_uint,
     unpack_map,
 )
-from gossipd.daemon.handlers.launch.environment import REASON_VARIABLE, RPC_VARIABLE
+from gossipd.daemon.handlers.launch.environment import REASON_VARIABLE, RPC_VARIABLE, STATE_VARIABLE, TEXT_VARIABLE
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, ProcessResult
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused
@@ -42,7 +42,9 @@ SIGNERS_CHARACTERS_MAX = 500  # It has at most this much of each error, and no l
 ERROR_CHARACTERS_MAX = REPLY_BYTES_MAX // 8  # An error of this length fits into a reply, whatever its characters.
 VARIABLES_MAX = 1024  # Most variables are tags, and all tags of a node fit into 512 bytes.
 _LENGTH_BYTES = 4
-_VARIABLE_NAME = re.compile(rb"SERF_[A-Z0-9_]*|%b|%b" % (REASON_VARIABLE, RPC_VARIABLE))
+_VARIABLE_NAME = re.compile(
+    b"|".join([rb"SERF_[A-Z0-9_]*", REASON_VARIABLE, RPC_VARIABLE, STATE_VARIABLE, TEXT_VARIABLE])
+)
 _NAME_VARIABLES = {USER: b"SERF_USER_EVENT", QUERY: b"SERF_QUERY_NAME"}
 NO_SCRIPT = "\0"
 """A signed request has this under "Run". An earlier service, which would not check the signature, cannot run it."""
@@ -87,11 +89,11 @@ class Request:
 
     @property
     def members(self) -> list[str] | None:
-        """The member names for `RunOrder.enqueue`: None for a query, and empty for user and `members` events."""
+        """The member names for `RunOrder.enqueue`: None for a query, and empty unless it is a change of members."""
         kind, _ = self.event
         if kind == QUERY:
             return None
-        if kind in (USER, MEMBERS):
+        if kind in (USER, MEMBERS, TROUBLE):
             return []
         return [to_text(line.partition(b"\t")[0]) for line in self.stdin.splitlines()]
 

@@ -16,6 +16,7 @@ from gossipd.config.schema import Config
 from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource
 from gossipd.daemon.settings import check
+from gossipd.daemon.settings.check import once_warnings
 from gossipd.daemon.settings.check_templates import validate_templates
 from gossipd.daemon.system import sandbox
 from gossipd.errors import ConfigError
@@ -290,3 +291,9 @@ def test_each_file_with_a_readable_key_is_reported(tmp_path):
     paths = [write(tmp_path / name, text, 0o644) for name, text in texts.items()]
     notices = check.read_settings(paths, ConfigSource({})).notices
     assert [notice.partition(": every user can read")[0] for notice in notices] == [paths[0], paths[2]]
+
+
+@pytest.mark.parametrize(("once", "advice"), [("no", "remove the line"), ("yes", "one of its own"), ("notify", "")])
+def test_a_once_that_looks_like_a_switch_gets_a_warning(once, advice):
+    warnings = list(once_warnings([Handler((("trouble", ""),), "true", once=once)]))
+    assert [advice in warning for warning in warnings] == ([True] if advice else [])

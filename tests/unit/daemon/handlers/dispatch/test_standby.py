@@ -18,6 +18,7 @@ from gossipd.core.events import MEMBER_FAILED, MEMBERS, MemberEvent
 from gossipd.core.node import Node
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.swim.table import SUSPECT
+from gossipd.daemon.handlers.dispatch.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
 from gossipd.daemon.handlers.dispatch.reconciler import ONCE_WAIT_MAX_S, SETTLE_S
 from gossipd.daemon.readiness import ViewReadiness
@@ -47,7 +48,9 @@ class Machine(Daemon):
         async with trio.open_nursery() as nursery:
             readiness = ViewReadiness(self.engine, lambda: bool(self.seeds) or self.engine.node.knows_others)
             save = trio.lowlevel.checkpoint
-            self.dispatcher = await nursery.start(run_handlers, self.engine, self.launcher, readiness, save)
+            self.dispatcher = await nursery.start(
+                run_handlers, self.engine, self.launcher, readiness, save, AlertSources(list, "")
+            )
             self.dispatcher.start(self.handlers)
             await super().run()
             nursery.cancel_scope.cancel()

@@ -1,0 +1,81 @@
+"""The record of alerts: its format, its merge and its limits."""
+
+from __future__ import annotations
+
+import zlib
+from random import Random
+
+import pytest
+
+from gossipd.core.alerts import exchange
+from gossipd.core.alerts import ledger as limits
+from gossipd.core.alerts.ledger import Alert, Ledger, Reported
+from gossipd.core.alerts.sightings import subject
+from gossipd.core.wire.messages import Ping
+from gossipd.errors import WireError
+from tests.unit.core.diagnosis.rig import Rig
+
+STORED = b'[{"id":"x","sender":"me","version":1,"subjects":[%d],"groups":[["loss",["a"],[],5,"why"]]}]' % zlib.crc32(
+    b"contact\na"
+)
+
+
+def alert(id, *members):
+    return Alert(id, "me", frozenset(map(subject, members)), (Reported("loss", list(members), [], 5, "why"),))
+
+
+def copy_of(ledger):
+    copy = Ledger()
+    copy.merge(ledger.encode())
+    return copy
+
+
+def test_the_format_is_fixed_and_an_old_copy_does_not_reopen_an_alert():
+    ledger = Ledger()
+    ledger.add(alert("x", "a"))
+    assert ledger.encode() == STORED and copy_of(ledger).reported() == {subject("a"), subject("me")}
+    ledger.end(alert("x", "a"), [subject("a")])
+    ledger.merge(STORED)
+    assert copy_of(ledger).reported() == set()
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"",
+        b"{}",
+        b"[1]",
+        b"[" * 9999,
+        *(STORED.replace(b'"a"', bad) for bad in (b"1", b'"\\ud800"', b'"%b"' % (b"a" * limits.BYTES_MAX))),
+    ],
+    ids=len,
+)
+def test_an_invalid_ledger_changes_nothing(data):
+    ledger = Ledger()
+    with pytest.raises(WireError):
+        ledger.merge(data)
+    assert ledger.alerts == {}
+
+
+def test_the_alerts_are_limited_but_no_subject_is_reported_again():
+    ledger, names = Ledger(), [str(number) for number in range(limits.ALERTS_MAX + 1)]
+    for name in names:
+        ledger.add(alert(name, name))
+    assert (len(ledger.open_alerts()), len(ledger.alerts)) == (limits.OPEN_MAX, limits.ALERTS_MAX)
+    assert ledger.reported() > set(map(subject, names))
+
+
+@pytest.mark.parametrize(("count", "named"), [(1000, 1000), (5000, limits.BRIEF_ITEMS)])
+def test_a_large_ledger_loses_names_before_it_loses_subjects(count, named):
+    ledger, rng = Ledger(), Random(1)
+    ledger.add(alert("x", *(f"{rng.randbytes(16).hex()}.compute.internal" for _ in range(count))))
+    copy = copy_of(ledger)
+    assert copy.reported() == ledger.reported() and len(copy.alerts["x"].groups[0].members) == named
+
+
+@pytest.mark.parametrize(("sender", "served"), [("a", exchange.REQUESTS_AT_ONCE), ("stranger", 0)])
+def test_only_members_get_the_ledger_and_only_so_often(sender, served):
+    server = Rig("a").node.ledger_exchange
+    server.responders["mail-1"] = lambda request: request._replace(ledger=STORED)
+    ping = Ping(0, "me", source_node=sender, check=exchange._encode(exchange.SharedLedger("mail-1")))
+    assert [exchange._decode(server.respond(ping, 100.0)).ledger for _ in range(99)].count(STORED) == served

@@ -1,0 +1,134 @@
+"""`trouble` handlers in clusters of daemons in virtual time."""
+
+from __future__ import annotations
+
+import json
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from itertools import pairwise
+
+import pytest
+import trio
+
+from gossipd.core.serf.config import SerfConfig
+from gossipd.daemon.handlers.dispatch import alert_record, alert_text, alerter
+from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
+from gossipd.daemon.health.faults import Fault
+from gossipd.daemon.readiness import ViewReadiness
+from gossipd.model.troubles import TroubleCause
+from tests.support.jsondocs import schema_problems
+from tests.support.memory import MemoryNetwork
+from tests.support.virtual import call_without_thread, in_virtual_time
+from tests.unit.daemon.handlers.support import FakeLauncher, Script, table
+from tests.unit.daemon.test_cluster import Daemon
+
+pytestmark = pytest.mark.slow
+
+MAIL = table("mail", ("trouble", ""), once="mail")
+FULL = Fault(TroubleCause.DISK, "the disk is full", ())
+
+
+@pytest.fixture(autouse=True)
+def without_threads(monkeypatch):
+    monkeypatch.setattr(alert_record, "in_thread", call_without_thread)
+
+
+class Machine(Daemon):
+    def __init__(self, network, number, path):
+        super().__init__(network, number, ("127.0.0.1",), SerfConfig(managed_tags={"once:mail": "yes"}))
+        self.launcher = FakeLauncher()
+        self.sources = alerter.AlertSources(lambda: self.backend.health.troubles(), path)
+        self.engine.node.share_troubles(self.engine.faults.troubles)
+
+    async def run(self):
+        async with trio.open_nursery() as nursery:
+            readiness = ViewReadiness(self.engine, bool)
+            self.dispatcher = await nursery.start(
+                run_handlers, self.engine, self.launcher, readiness, trio.lowlevel.checkpoint, self.sources
+            )
+            self.dispatcher.start([MAIL, table("everything")])
+            await super().run()
+            nursery.cancel_scope.cancel()
+
+    def runs(self):
+        return [run for run in self.launcher.runs if run.variables[b"SERF_EVENT"] == b"trouble"]
+
+
+@asynccontextmanager
+async def machines(count, path=""):
+    network = MemoryNetwork(refuses=False)
+    cluster = [Machine(network, number, path) for number in range(1, count + 1)]
+    async with trio.open_nursery() as nursery:
+        for machine in cluster:
+            nursery.start_soon(machine.run)
+        await trio.sleep(10)
+        yield cluster
+        nursery.cancel_scope.cancel()
+    assert not any(machine.engine.counters.get("internal error") for machine in cluster)
+
+
+async def sent(cluster, after_s=80):
+    """Wait, and return "SENDER STATE MEMBER..." for each run since the last call."""
+    await trio.sleep(after_s)
+    lines = []
+    for machine in cluster:
+        for document in (json.loads(run.stdin) for run in machine.runs()):
+            assert not list(schema_problems(document, "ALERT"))
+            names = [name for group in document["groups"] for name in group["members"]]
+            lines.append(" ".join([machine.engine.node.name, document["state"], *names]))
+        machine.launcher.runs.clear()
+    return lines
+
+
+@in_virtual_time
+async def test_another_member_sends_for_the_first_and_a_third_sends_the_all_clear_if_the_sender_dies():
+    async with machines(alert_record.KEEPERS + 2) as cluster:
+        cluster[0].engine.faults.report("disk", FULL)
+        assert await sent(cluster) == ["n2 begun n1"]
+        cluster[1].kill()
+        assert await sent(cluster) == ["n3 begun n2"]
+        cluster[0].engine.faults.clear("disk")
+        assert await sent(cluster) == ["n1 over n1"]
+
+
+@pytest.mark.parametrize(("script", "senders"), [(Script(status=75), ["n1", "n2"]), (Script(duration_s=25), ["n1"])])
+@in_virtual_time
+async def test_the_next_member_sends_if_the_script_fails_but_not_if_it_is_slow(script, senders):
+    async with machines(4) as cluster:
+        cluster[0].launcher.scripts["mail"] = script
+        cluster[2].kill()
+        cluster[3].kill()
+        assert await sent(cluster, 120) == [f"{name} begun n3 n4" for name in senders]
+
+
+@pytest.mark.parametrize(("count", "wait_s"), [(2, 0), (3, alerter.DEFER_MAX_S)])
+@in_virtual_time
+async def test_a_member_that_is_left_alone_by_several_others_gives_them_time_to_send(count, wait_s):
+    async with machines(count) as cluster:
+        for machine in cluster[1:]:
+            machine.kill()
+        assert await sent(cluster, wait_s + 30) == []
+        assert len(await sent(cluster)) == 1
+
+
+@in_virtual_time
+async def test_a_restart_or_an_edit_neither_repeats_an_alert_nor_loses_its_all_clear(tmp_path):
+    for is_full, expected in ((True, ["n1 begun n1"]), (True, []), (False, ["n1 over n1"]), (False, [])):
+        async with machines(1, str(tmp_path / "snapshot")) as cluster:
+            cluster[0].dispatcher.replace([replace(MAIL, script="edited")])
+            if is_full:
+                cluster[0].engine.faults.report("disk", FULL)
+            assert await sent(cluster) == expected
+
+
+@in_virtual_time
+async def test_a_failed_run_is_repeated_with_growing_pauses_and_its_texts_are_limited():
+    async with machines(1) as (machine,):
+        machine.launcher.scripts["mail"] = Script(status=1)
+        machine.engine.faults.report("disk", replace(FULL, reason="x\n" * 20_000))
+        await trio.sleep(2000)
+        runs = machine.runs()
+        pauses = [later.start - earlier.end for earlier, later in pairwise(runs)]
+        assert pauses == pytest.approx([alerter.RETRY_MIN_S, 60, 120, 240, 480, alerter.RETRY_MAX_S], abs=2)
+        summary, text = (runs[0].variables[name] for name in (b"GOSSIPD_REASON", b"GOSSIPD_TEXT"))
+        assert (len(summary), len(text)) == (alert_text.SUMMARY_MAX, alert_text.TEXT_MAX) and b"\n" not in summary
