@@ -256,7 +256,10 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
             "reconnect_timeout_s", _INTERVAL, "How long a failed member stays in the member list."
         ),
         "tombstone_timeout": _serf(
-            "tombstone_timeout_s", _INTERVAL, "How long a member that left stays in the member list."
+            "tombstone_timeout_s",
+            _INTERVAL,
+            "How long a member that left stays in the member list. The last one with a service stays until it is "
+            "forgotten.",
         ),
         "flap_timeout": _serf(
             "flap_timeout_s",

@@ -92,3 +92,11 @@ def test_after_a_reboot_the_failure_is_still_known(web1):
     web1.boot()
     assert web1.run(command).startswith(before)
     web1.wait("gossipctl status | grep '^web2: ' || { gossipctl status; false; }", RETURN_S)
+
+
+def test_the_advice_for_a_removed_socket_works(web1):
+    web1.run("rm /run/gossipd/*.sock")
+    advice = web1.output("gossipctl status")
+    assert "its socket was removed" in advice and "not running" not in advice
+    web1.run(advice.rpartition("run: ")[2])
+    assert "web1" in web1.run("gossipctl members")

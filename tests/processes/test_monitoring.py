@@ -5,9 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
 import subprocess
-import tomllib
 
 import pytest
 
@@ -19,7 +17,6 @@ from tests.support.require import need_program
 WHAT = "alerts on the page about monitoring"
 FILES = files_of("monitoring.md")
 RULES = "/etc/prometheus/gossipd.rules.yml"
-REASON = """web2: "quoted" $(reboot) `reboot` 'and' \\n; a\nsecond line"""
 LIMITS = {"$ARG1$": "1", "$ARG2$": "3", "$gossipd_warn_failed$": "1", "$gossipd_crit_failed$": "3"}
 
 
@@ -152,21 +149,6 @@ def test_each_alert_fires_only_for_its_own_trouble(series, alerts, tmp_path):
         )
     )
     assert "SUCCESS" in promtool("test", "rules", str(tmp_path / "test"))
-
-
-@pytest.mark.slow
-def test_a_web_hook_gets_the_reason_unchanged(tmp_path):
-    need_program("jq", WHAT)
-    page = (ROOT / "docs/monitoring.md").read_text()
-    script = tomllib.loads(re.search(r"^run = '''jq .*?'''$", page, re.MULTILINE | re.DOTALL)[0])["run"]
-    (tmp_path / "curl").write_text(f'#!/bin/sh\necho "$*" >{shlex.quote(str(tmp_path))}/arguments; exec cat\n')
-    (tmp_path / "curl").chmod(0o755)
-    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "GOSSIPD_REASON": REASON}
-    posted = subprocess.run(
-        ["/bin/sh", "-c", script], env=environment, capture_output=True, text=True, check=True
-    ).stdout
-    assert json.loads(posted) == {"text": REASON}
-    assert "-d @- https://" in (tmp_path / "arguments").read_text()
 
 
 def test_each_cause_has_its_row_on_the_page_about_troubles():

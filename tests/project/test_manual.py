@@ -12,7 +12,7 @@ import pytest
 from gossipd.config.flags import FLAGS, parse, parser
 from gossipd.config.schema import SETTINGS
 from gossipd.config.serf_json import SERF_KEYS
-from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
+from gossipd.core.events import MemberEvent, QueryEvent, TroubleEvent, UserEvent
 from gossipd.ctl.cli.arguments import parse as parse_gossipctl
 from gossipd.ctl.cli.spec import COMMANDS
 from gossipd.ctl.text.output import Exit
@@ -119,7 +119,8 @@ def test_no_other_package_reads_the_environment():
 def test_the_handlers_page_lists_exactly_the_variables_that_handlers_get():
     found = {SIGNER_VARIABLE.decode()}
     failed = MemberEvent("member-failed", [a_member("b", 1, reason="no response")])
-    for event in (failed, UserEvent("deploy", None, 1, True), QueryEvent(1, "load", None, 1, "a", 1.0)):
+    alert = TroubleEvent("over", "", "", b"")
+    for event in (failed, alert, UserEvent("deploy", None, 1, True), QueryEvent(1, "load", None, 1, "a", 1.0)):
         found |= {name.decode() for name in event_variables(event, "a", {})}
     found |= set(re.findall(r'"(SERF_\w+)":', inspect.getsource(check_command)))
     listed = re.findall(r"^\.It Ev (.*)$", (MAN / "gossipd-handlers.7").read_text(), re.M)

@@ -13,7 +13,7 @@ FORGET = "if it is gone for good, run: gossipctl forget NAME"
 
 
 def trouble(cause, *members, advice=""):
-    return {"cause": cause, "members": members, "advice": advice}
+    return {"cause": cause, "members": members, "reason": "", "advice": advice}
 
 
 @pytest.mark.parametrize(

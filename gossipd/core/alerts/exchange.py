@@ -23,13 +23,14 @@ from gossipd.errors import WireError
 TIMEOUT_S = 3.0
 REQUESTS_PER_S = 5.0
 REQUESTS_AT_ONCE = 50
-"""Beyond this rate, a node only replies that it is busy."""
+BYTES_PER_REQUEST = 16_000
+"""Beyond this rate, a node only replies that it is busy. An exchange of long ledgers counts as several requests."""
 
 
 class SharedLedger(NamedTuple):
     """The request or the reply."""
 
-    handler: str = ""  # It identifies the handler on all members, and is "" if the member has no such handler.
+    handler: str = ""  # It identifies the handler on all members, and is "" from a member that cannot run it.
     ledger: bytes = b"[]"
     is_busy: bool = False  # The member is running the handler, or is about to.
 
@@ -40,6 +41,7 @@ class LedgerExchange:
     def __init__(self, memberlist: Memberlist) -> None:
         self._memberlist = memberlist
         self._requests = TokenBucket(REQUESTS_PER_S, REQUESTS_AT_ONCE)
+        self._cost = 1  # That of the last request, which the next one pays.
         self.responders: dict[str, Callable[[SharedLedger], SharedLedger]] = {}
 
     def start(
@@ -69,9 +71,13 @@ class LedgerExchange:
         handler = take_str(unpack_map(ping.check), b"Handler")
         if handler not in self.responders:
             return b""
-        if self._memberlist.members.get(ping.source_node) is None or not self._requests.take(now):
+        if self._memberlist.members.get(ping.source_node) is None or not self._requests.take(now, self._cost):
             return _encode(SharedLedger(handler, is_busy=True))
-        return _encode(self.responders[handler](_decode(ping.check)))
+        self._cost = 1 + 2 * BYTES_MAX // BYTES_PER_REQUEST  # This remains if the request is invalid.
+        request = _decode(ping.check)
+        reply = self.responders[handler](request)
+        self._cost = 1 + (len(request.ledger) + len(reply.ledger)) // BYTES_PER_REQUEST
+        return _encode(reply)
 
 
 def _encode(shared: SharedLedger) -> bytes:

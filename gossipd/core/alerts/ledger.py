@@ -17,12 +17,13 @@ from typing import NamedTuple
 from gossipd.core.alerts.sightings import Subject, subject
 from gossipd.core.wire.reasons import BAD_FIELD, TOO_LARGE
 from gossipd.errors import WireError
+from gossipd.model.troubles import TroubleCause, traits_of
 from gossipd.text import to_bytes, to_text
 
 OPEN_MAX = 128
 """With this many open alerts, a new one takes over the subjects of the oldest, which gets no all-clear of its own."""
 ALERTS_MAX = 3 * OPEN_MAX
-BYTES_MAX = 1 << 20
+BYTES_MAX = 128_000
 PACKED_BYTES_MAX = 60_000
 """The limits on an encoded ledger, and on a compressed one, which must fit a TCP ping."""
 BRIEF_ITEMS = 8
@@ -65,7 +66,7 @@ class Ledger:
         reported: set[Subject] = set()
         for alert in self.open_alerts():
             reported |= alert.subjects
-            names = (name for group in alert.groups for name in group.members)
+            names = (name for group in alert.groups if _may_be_path(group.cause) for name in group.members)
             if any(subject(one) in alert.subjects and subject(one, "failure") not in alert.subjects for one in names):
                 reported.add(subject(alert.sender))
         return reported
@@ -103,7 +104,9 @@ class Ledger:
         except (ValueError, TypeError, LookupError, RecursionError):
             raise WireError(BAD_FIELD, "record of alerts") from None
         if merged.keys() - self.alerts.keys() and len(_encode(merged.values())) > BYTES_MAX:
-            raise WireError(TOO_LARGE, "record of alerts")
+            merged = {id: _brief(alert) for id, alert in merged.items()}
+            if len(_encode(merged.values())) > BYTES_MAX:
+                raise WireError(TOO_LARGE, "record of alerts")
         self.alerts = merged
 
     def encode(self) -> bytes:
@@ -111,22 +114,32 @@ class Ledger:
         alerts = list(self.alerts.values())
         encoded = _encode(alerts)
         while len(encoded) > BYTES_MAX or len(zlib.compress(encoded)) > PACKED_BYTES_MAX:
-            encoded = _encode(alerts, BRIEF_ITEMS)
+            encoded = _encode(map(_brief, alerts))
             del alerts[len(alerts) // 2 :]
         return encoded
 
 
-def _encode(alerts: Iterable[Alert], items_max: int | None = None) -> bytes:
+def _may_be_path(cause: str) -> bool:
+    traits = traits_of(cause)
+    return (traits.may_be_load or traits.prevents_joining) and cause != TroubleCause.OVERLOAD
+
+
+def _brief(alert: Alert) -> Alert:
+    groups = (
+        group._replace(members=group.members[:BRIEF_ITEMS], services=group.services[:BRIEF_ITEMS])
+        for group in alert.groups[:BRIEF_ITEMS]
+    )
+    return replace(alert, groups=tuple(groups))
+
+
+def _encode(alerts: Iterable[Alert]) -> bytes:
     records = [
         {
             "id": alert.id,
             "sender": alert.sender,
             "version": alert.version,
             "subjects": sorted(alert.subjects),
-            "groups": [
-                [one.cause, one.members[:items_max], one.services[:items_max], one.since, one.reason]
-                for one in alert.groups[:items_max]
-            ],
+            "groups": [[one.cause, one.members, one.services, one.since, one.reason] for one in alert.groups],
         }
         for alert in alerts
     ]

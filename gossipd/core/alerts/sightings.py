@@ -38,6 +38,10 @@ def subject(member: str, aspect: str = "contact") -> Subject:
     return zlib.crc32(to_bytes(f"{aspect}\n{member}"))
 
 
+def instance_subject(member: str, service: str) -> Subject:
+    return subject(member, f"service {service}")
+
+
 def subjects_of(trouble: Trouble, failed: Container[str]) -> Iterator[Subject]:
     """Yield the subjects of a trouble that names its members. `failed` has the members that are listed as failed."""
     traits = traits_of(trouble.cause)
@@ -47,8 +51,10 @@ def subjects_of(trouble: Trouble, failed: Container[str]) -> Iterator[Subject]:
         is_summary = len(trouble.services) != 1
         if is_summary or trouble.cause is TroubleCause.OUTAGE:
             yield from (subject("", f"{trouble.cause} {service}") for service in trouble.services)
+        if trouble.cause is TroubleCause.OUTAGE and not trouble.is_planned:
+            yield from (subject("", f"unplanned {service}") for service in trouble.services)
         if not is_summary:
-            yield from (subject(name, f"service {trouble.services[0]}") for name in trouble.members)
+            yield from (instance_subject(name, trouble.services[0]) for name in trouble.members)
     else:
         yield from map(subject, trouble.members)
         yield from (subject(name, "failure") for name in trouble.members if traits.may_be_gone or name in failed)

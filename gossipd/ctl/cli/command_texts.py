@@ -62,8 +62,9 @@ TEXTS = {
             "meantime; when the time is up, it prints the last status and says what it was waiting for. A failed "
             "member is listed for four days by default, or until you run `gossipctl forget`.\nExit status 0: the "
             "cluster is healthy. Exit status 4: something is wrong, such as a service that is down, or too few "
-            "members are alive. A pending restart, a drained service, a non-member with another key, and members that "
-            "left within the last hour are listed, but do not change the exit status."
+            "members are alive. A pending restart, a drained instance, an unreached seed, a non-member with another "
+            "key, and members that left within the last hour are listed, but do not change the exit status, unless "
+            "a service is left without an instance."
         ),
         examples=(
             ("gossipctl status", "show what is wrong, why, and what to run"),
@@ -420,7 +421,8 @@ TEXTS = {
         description=(
             "Without NAME, the command pings all live members with a query. With NAME, it tests the path to that "
             "member, even if it has failed: ping, packet loss, delay, large packets, TCP, whether the member lists "
-            "this node, and whether it reaches this node by UDP and TCP. It prints each result, followed by the "
+            "this node, and whether it reaches this node by UDP and TCP. It also tries the TCP ports of its "
+            "services, and compares the clocks where commands are signed. It prints each result, followed by the "
             "troubles of that member and of this machine. A test is skipped if an earlier one has failed, or if the "
             "member does not support it, as with Serf. A NAME that begins with a hyphen must follow --. Exit status "
             "3: NAME is unknown, is this node, or has left. Exit status 4: some live members did not respond; or, "

@@ -27,7 +27,7 @@ LOGGED_ELSEWHERE = {
 
 def test_every_cause_has_a_row_and_an_unknown_one_is_an_ordinary_trouble():
     assert list(CAUSES) == list(TroubleCause)
-    assert traits_of("gremlins") == traits_of("disk") == CauseTraits()
+    assert traits_of("gremlins") == CauseTraits()
 
 
 def test_the_causes_are_those_that_the_documentation_promises():

@@ -215,6 +215,8 @@ class Rounds:
         now = judge.now
         timeout_s = self._timeout_s()
         due = max(now - SLOW_GAP_TIMEOUTS * timeout_s, current.started - STEP_S)
+        # A member that is short of CPU would get further behind with each repeated trial.
+        repeat_due = max(now - timeout_s, current.started - STEP_S) if judge.is_member_short_of_cpu else due
         effects_before = len(out)
 
         # An unasked round connects to a silent member only once, after the first pings have gone unanswered.
@@ -229,9 +231,9 @@ class Rounds:
             tester.connect(
                 path, current.ends - 2 * STEP_S, now, out, call_back=call_back, padded=not current.is_routine
             )
-        if not {Test.SIZE, Test.LISTED, Test.CLOCK}.isdisjoint(tests) and path.padded.last_sent <= due:
+        if not {Test.SIZE, Test.LISTED, Test.CLOCK}.isdisjoint(tests) and path.padded.last_sent <= repeat_due:
             tester.ping_padded(path, now, out)
-        if Test.INCOMING_UDP in tests and path.incoming_udp.last_sent <= due:
+        if Test.INCOMING_UDP in tests and path.incoming_udp.last_sent <= repeat_due:
             tester.request_ping(path, now, out)
         is_silent = Test.PING in tests and now >= current.started + timeout_s
         if is_silent and path.relayed.last_sent <= connection_due:

@@ -33,7 +33,8 @@ class AlertRecord:
     def __init__(self, engine: Engine, key: str, once: str, snapshot_path: str) -> None:
         self.ledger = Ledger()
         self.is_busy = False  # Other candidates do not run the handler while this is True.
-        self.without_handler: set[str] = set()  # These keepers have the tag, but for another handler.
+        self.is_failing = False  # Other candidates send the all-clears of this one while this is True.
+        self.unable: set[str] = set()  # These keepers are failing, or have the tag for another handler.
         self._engine = engine
         self._key = key
         self._tag = ONCE_PREFIX + once if once else ""
@@ -105,13 +106,13 @@ class AlertRecord:
         for reply in received.values():
             with suppress(WireError):
                 self.ledger.merge(reply.ledger)
-        self.without_handler = {name for name, reply in received.items() if not reply.handler}
+        self.unable = {name for name, reply in received.items() if not reply.handler}
         is_restarting = any(one.announced_stop and one.name not in received for one in keepers)
         return bool(received) and not is_restarting and not any(reply.is_busy for reply in received.values())
 
     def _respond(self, request: SharedLedger) -> SharedLedger:
         self.ledger.merge(request.ledger)
-        return self._shared()
+        return self._shared()._replace(handler="" if self.is_failing else self._key)
 
     def _shared(self) -> SharedLedger:
         return SharedLedger(self._key, self.ledger.encode(), self.is_busy)

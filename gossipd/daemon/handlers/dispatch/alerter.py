@@ -6,15 +6,16 @@ counts only if the script succeeds, and is then recorded in the ledger.
 With `once`, every candidate watches for itself, and they take turns in the order of their names. One that is in trouble
 goes after the others. At its turn, a candidate marks itself as busy and exchanges ledgers with the keepers. It runs the
 script only if the troubles are still unreported, and no keeper is busy. So it does not matter why the candidates before
-it have sent nothing. Members may see different troubles, so only the sender of an alert ends it, while it is alive.
+it have sent nothing. Members may see different troubles, so only the sender of an alert ends it, as long as it can.
 """
 
 from __future__ import annotations
 
 import logging
 import os
+import zlib
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from math import inf
 from typing import NamedTuple
@@ -23,7 +24,7 @@ import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.alerts.ledger import Alert
-from gossipd.core.alerts.sightings import Sightings, Subject, subject
+from gossipd.core.alerts.sightings import Sightings, Subject, instance_subject, subject
 from gossipd.core.commands import CheckPaths
 from gossipd.core.diagnosis.diagnosis import UNUSUAL_MAX
 from gossipd.core.events import TROUBLE
@@ -32,7 +33,10 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.alert_record import KEEPERS, AlertRecord
 from gossipd.daemon.handlers.dispatch.alert_text import describe_troubles, trouble_event
 from gossipd.daemon.handlers.dispatch.executor import Executor
+from gossipd.daemon.health.faults import Fault
+from gossipd.model.advice import advise, command
 from gossipd.model.troubles import Trouble, TroubleCause, traits_of
+from gossipd.text import to_bytes
 
 POLL_S = 1.0  # The troubles are read this often while they or the members change.
 IDLE_POLL_S = 5.0
@@ -55,13 +59,14 @@ class AlertSources(NamedTuple):
 
 
 def trouble_handlers(handlers: Sequence[Handler]) -> dict[str, Handler]:
-    """Return the `trouble` handlers by key: the `once` name, and the position among those with that name."""
+    """Return the `trouble` handlers by key: the `once` name or a checksum of the script, and a count of equal ones."""
     counts: Counter[str] = Counter()
     by_key = {}
     for handler in handlers:
         if (TROUBLE, "") in handler.filters:
-            counts[handler.once] += 1
-            by_key[f"{handler.once}-{counts[handler.once]}".lstrip("-")] = handler
+            name = handler.once or f"{zlib.crc32(to_bytes(handler.script)):08x}"
+            counts[name] += 1
+            by_key[f"{name}-{counts[name]}"] = handler
     return by_key
 
 
@@ -85,6 +90,7 @@ class Alerter:
         self._started_at = engine.clock()
         self._sees_cluster_since = inf
         self._due_since = inf
+        self._deferred_since = inf
         self._next_attempt = -inf
         self._next_review = -inf
         self._retry_s = RETRY_MIN_S
@@ -107,6 +113,7 @@ class Alerter:
                     await self._take_turn()
                 await self._record.save()
                 await self._pause(version)
+        self._end_failures()
         await self._record.save()
 
     async def _pause(self, members_version: int) -> None:
@@ -121,7 +128,10 @@ class Alerter:
         """Pass the current troubles to the sightings, with this node's name for "this machine"."""
         now = self._engine.clock()
         name = self._node.name
-        troubles = [one for one in self._troubles() if not traits_of(one.cause).is_harmless]
+        own_failure = self._fault().reason  # An alert about it could arrive only once it is over.
+        troubles = [
+            one for one in self._troubles() if not traits_of(one.cause).is_harmless and one.reason != own_failure
+        ]
         if not self._node.diagnosis.is_short_of_cpu(now):  # `status` shows a stall for a minute after its end.
             troubles = [one for one in troubles if one.cause is not TroubleCause.OWN_OVERLOAD]
         own = [one for one in troubles if not one.members]
@@ -143,12 +153,24 @@ class Alerter:
     def _ended_subjects(self, alert: Alert) -> set[Subject]:
         now = self._engine.clock()
         is_settled = now >= self._sees_cluster_since + SETTLE_S
-        return {key for key in alert.subjects if is_settled and self._sightings.is_over(key, now)}
+        ended = {key for key in alert.subjects if is_settled and self._sightings.is_over(key, now)}
+        return ended.difference(self._out_of_sight(alert, now)) if ended else ended
+
+    def _out_of_sight(self, alert: Alert, now: float) -> Iterator[Subject]:
+        """Yield the subjects that are absent only because their member cannot report them."""
+        departures = self._node.departures
+        for group in alert.groups:
+            for name in group.members:
+                member = self._node.member(name)
+                if name in departures or (member and (member.state == SUSPECT or now < member.since + SETTLE_S)):
+                    yield subject(name, group.cause)
+                if name in departures.failed or name in departures.missing:
+                    yield from (instance_subject(name, service) for service in group.services)
 
     def _ending(self) -> list[Alert]:
         """Return the alerts that this node is responsible for, and of which some subjects are over."""
         ending = [alert for alert in self._ledger.open_alerts() if self._ended_subjects(alert)]
-        others = set(self._record.live_names()) - self._record.without_handler - {self._node.name} if ending else ()
+        others = set(self._record.live_names()) - self._record.unable - {self._node.name} if ending else ()
         return [alert for alert in ending if alert.sender not in others]
 
     async def _review(self) -> None:
@@ -178,7 +200,8 @@ class Alerter:
         due = self._due()
         ending = self._ending()
         if not due and not ending:
-            self._due_since = inf
+            self._due_since = self._deferred_since = inf
+            self._end_failures()
             return False
         self._due_since = min(self._due_since, now)
         turn = self._rank()
@@ -202,7 +225,8 @@ class Alerter:
             # Of two candidates, the other one is as likely to be the one that is cut off.
             is_cut_off = self._sees_cluster_since == inf and len(record.candidates()) > 2
             now = self._engine.clock()
-            if (is_cut_off or not is_free) and now < self._due_since + DEFER_MAX_S:
+            self._deferred_since = min(self._deferred_since, now) if is_cut_off or not is_free else inf
+            if self._deferred_since <= now < self._deferred_since + DEFER_MAX_S:
                 self._next_attempt = now + TURN_S * (1 + self._rank())
                 return
             before = self._ledger.alerts
@@ -248,8 +272,23 @@ class Alerter:
                 self._scope.cancel()
         if result is None or result.succeeded:
             log.info("trouble handler has run id=%s summary=%r", alert.id, event.summary)
-            self._retry_s = RETRY_MIN_S
+            self._end_failures()
             return True
+        self._record.is_failing = True
+        self._engine.faults.report(self, self._fault())
         self._next_attempt = self._engine.clock() + self._retry_s
         self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
         return False
+
+    def _fault(self) -> Fault:
+        """Return the fault of a failed run. If it were shared, it would displace the real trouble in others' alerts."""
+        advice = advise("for its output, run:", command("journalctl -eu gossipd"))
+        return replace(
+            self._executor.faults.fault(self.handler, "has failed to send an alert", advice), is_shared=False
+        )
+
+    def _end_failures(self) -> None:
+        self._retry_s = RETRY_MIN_S
+        self._next_attempt = -inf
+        self._record.is_failing = False
+        self._engine.faults.clear(self)

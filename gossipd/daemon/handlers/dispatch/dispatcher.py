@@ -153,7 +153,7 @@ class Dispatcher:
                 self._tasks.start(reconciler.run)
 
     def _update_alerters(self) -> None:
-        """Keep an alerter for each `trouble` handler. One whose handler was edited remembers what it has sent."""
+        """Keep an alerter for each `trouble` handler. One with `once` survives an edit of its script."""
         wanted = {} if self._closing.is_set() else trouble_handlers(self._handlers)
         for key in self._alerters.keys() - wanted.keys():
             self._alerters.pop(key).stop()

@@ -21,7 +21,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from gossipd.config.handlers import Handler
-from gossipd.core.events import MEMBERS, HandlerEvent, MemberEvent, QueryEvent
+from gossipd.core.events import MEMBERS, HandlerEvent, MemberEvent, QueryEvent, TroubleEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.launch.launcher import Launcher, ServiceUnreachable
 from gossipd.daemon.handlers.launch.log_text import abbreviate
@@ -184,6 +184,8 @@ class HandlerFaults:
     def _note_failure(self, handler: Handler, event: HandlerEvent, outcome: str, advice: Advice) -> None:
         """Report a failed run if that makes the handler a fault. `outcome` follows the words "its last run"."""
         record = self._records[handler]
+        if isinstance(event, TroubleEvent):
+            return  # alerter.py knows for how long the failure matters.
         if _updates_files(event):
             failure = f"has left its file out of date: its last run {outcome}"
             advice = advise(*advice, "to run it again, run:", command("gossipctl reload"))

@@ -73,9 +73,11 @@ def test_a_large_ledger_loses_names_before_it_loses_subjects(count, named):
     assert copy.reported() == ledger.reported() and len(copy.alerts["x"].groups[0].members) == named
 
 
-@pytest.mark.parametrize(("sender", "served"), [("a", exchange.REQUESTS_AT_ONCE), ("stranger", 0)])
-def test_only_members_get_the_ledger_and_only_so_often(sender, served):
+@pytest.mark.parametrize(
+    ("sender", "size", "served"), [("a", 0, exchange.REQUESTS_AT_ONCE), ("a", limits.BYTES_MAX, 6), ("stranger", 0, 0)]
+)
+def test_only_members_get_the_ledger_and_only_so_often(sender, size, served):
     server = Rig("a").node.ledger_exchange
     server.responders["mail-1"] = lambda request: request._replace(ledger=STORED)
-    ping = Ping(0, "me", source_node=sender, check=exchange._encode(exchange.SharedLedger("mail-1")))
+    ping = Ping(0, "me", source_node=sender, check=exchange._encode(exchange.SharedLedger("mail-1", bytes(size))))
     assert [exchange._decode(server.respond(ping, 100.0)).ledger for _ in range(99)].count(STORED) == served

@@ -43,7 +43,7 @@ def test_clocks_are_compared_where_commands_are_signed(wrong, by_s, verifier, tr
     ("behaviour", "age_s", "cause"),
     [
         ({"udp": False}, 0, "overload"),
-        ({"large": False}, 0, "overload"),
+        ({"rtt_s": 0.6}, 0, "overload"),
         ({"tcp": NO_REPLY}, 0, "overload"),
         ({"tcp": NO_REPLY}, BEHIND_FRESH_S, "tcp"),
         ({"tcp": TIMEOUT}, 0, "tcp"),

@@ -10,11 +10,15 @@ from itertools import pairwise
 import pytest
 import trio
 
+from gossipd.core.commands import SetTags
 from gossipd.core.serf.config import SerfConfig
 from gossipd.daemon.handlers.dispatch import alert_record, alert_text, alerter
 from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
 from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.services.catalog import CurrentCatalog
+from gossipd.daemon.services.troubles import ServiceTroubles
+from gossipd.daemon.state.crashes import CRASH_LOOP
 from gossipd.model.troubles import TroubleCause
 from tests.support.jsondocs import schema_problems
 from tests.support.memory import MemoryNetwork
@@ -37,8 +41,9 @@ class Machine(Daemon):
     def __init__(self, network, number, path):
         super().__init__(network, number, ("127.0.0.1",), SerfConfig(managed_tags={"once:mail": "yes"}))
         self.launcher = FakeLauncher()
-        self.sources = alerter.AlertSources(lambda: self.backend.health.troubles(), path)
-        self.engine.node.share_troubles(self.engine.faults.troubles)
+        services = ServiceTroubles(self.engine, CurrentCatalog(self.engine), ViewReadiness(self.engine, bool), dict)
+        self.sources = alerter.AlertSources(lambda: self.backend.health.troubles() + services.troubles(), path)
+        self.engine.node.share_troubles(lambda: self.engine.faults.troubles(shared_only=True))
 
     async def run(self):
         async with trio.open_nursery() as nursery:
@@ -132,3 +137,41 @@ async def test_a_failed_run_is_repeated_with_growing_pauses_and_its_texts_are_li
         assert pauses == pytest.approx([alerter.RETRY_MIN_S, 60, 120, 240, 480, alerter.RETRY_MAX_S], abs=2)
         summary, text = (runs[0].variables[name] for name in (b"GOSSIPD_REASON", b"GOSSIPD_TEXT"))
         assert (len(summary), len(text)) == (alert_text.SUMMARY_MAX, alert_text.TEXT_MAX) and b"\n" not in summary
+
+
+@pytest.mark.parametrize("cause", ["disk", "service"])
+@in_virtual_time
+async def test_the_failure_of_a_member_does_not_end_its_other_troubles(cause):
+    async with machines(4) as cluster:
+        if cause == "disk":
+            cluster[3].engine.faults.report("disk", FULL)
+        else:
+            await cluster[3].engine.run_command(SetTags({"service:web": "80:down"}))
+        await cluster[2].engine.run_command(SetTags({"service:web": "80"}))
+        assert await sent(cluster) == ["n1 begun n4"]
+        cluster[3].kill()
+        assert await sent(cluster) == ["n1 begun n4"]
+
+
+@in_virtual_time
+async def test_a_long_outage_of_the_mail_leaves_one_alert_and_a_failing_sender_hands_its_all_clear_over():
+    async with machines(3) as cluster:
+        for machine in cluster:
+            machine.launcher.scripts["mail"] = Script(status=75)
+        cluster[2].engine.faults.report("disk", FULL)
+        await sent(cluster, 400)
+        assert [trouble.cause for trouble in cluster[1].engine.faults.troubles()] == ["handler"]
+        for machine in cluster:
+            machine.launcher.scripts["mail"] = Script(duration_s=8)
+        assert await sent(cluster, 200) == ["n1 begun n3"] and not cluster[1].engine.faults.troubles()
+        cluster[0].launcher.scripts["mail"] = Script(status=75)
+        cluster[2].engine.faults.clear("disk")
+        assert [line[3:] for line in await sent(cluster[1:], 120)] == ["over n3"]
+
+
+@in_virtual_time
+async def test_an_alert_about_a_crash_loop_does_not_hide_that_of_its_sender():
+    async with machines(3) as cluster:
+        for index, expected in ((2, "n1 begun n3"), (0, "n2 begun n1 n3")):
+            cluster[index].engine.faults.report("loop", CRASH_LOOP)
+            assert await sent(cluster) == [expected]

@@ -475,3 +475,14 @@ async def test_a_fido_key_counts_only_if_it_was_touched(machine, key_type, flags
             assert await daemon.ask(WHO, signature) == RAN
         else:
             assert "without being touched" in await daemon.refusal(WHO, signature)
+
+
+@in_real_time
+async def test_a_file_of_signers_that_is_removed_shows_before_any_command(machine, with_service, monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.handlers.dispatch.faults.RECHECK_S", RECHECK_S / 1000)
+    async with machine.daemon(with_service) as daemon:
+        assert not daemon.troubles()
+        machine.signers.unlink()
+        await until(daemon.troubles)
+        machine.write(machine.signers, a_key().line)
+        await until(lambda: not daemon.troubles())
