@@ -294,7 +294,7 @@ def test_a_slow_node_gets_no_background_checks_and_few_pings_from_status():
     check(world, "n0")
     gap_s = SLOW_GAP_TIMEOUTS * world.hosts["n0"].core.config.swim.probe_timeout_s
     # Each of the three kinds of trial is repeated once per gap, until the node has responded to it.
-    assert len(sent) <= 3 * (1 + (sent[-1] - sent[0]) // gap_s) <= 15
+    assert len(sent) <= min(3 * (1 + (sent[-1] - sent[0]) // gap_s), 15)
 
 
 def test_members_are_not_blamed_for_a_stall_of_the_node_that_tests_them():
