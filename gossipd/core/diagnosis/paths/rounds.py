@@ -225,6 +225,8 @@ class Rounds:
             Test.PING in tests and bool(current.commands or Test.TCP in current.tests or is_first_try)
         )
         connection_due = max(now - CONNECTION_GAP_TIMEOUTS * timeout_s, current.started - STEP_S)
+        if not current.commands and path.finding and path.finding.test is Test.TCP:
+            connection_due = current.started - STEP_S  # One more failure confirms the finding.
         has_time = current.ends - now >= CONNECTION_TIMEOUTS * timeout_s
         if self._config.tcp_pings and wants_connection and has_time and path.connections.last_sent <= connection_due:
             call_back = Test.INCOMING_TCP in current.tests

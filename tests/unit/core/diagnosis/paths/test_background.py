@@ -12,7 +12,7 @@ from gossipd.core.diagnosis.paths.rounds import UNASKED_PINGS_MAX
 from gossipd.core.swim.probe_history import ProbeResult
 from gossipd.core.wire.messages import Suspect
 from gossipd.model.troubles import TroubleCause
-from tests.unit.core.diagnosis.rig import OWN, REFUSED, START, Rig
+from tests.unit.core.diagnosis.rig import OWN, REFUSED, START, TIMEOUT, Rig
 
 WATCHED = ["a", "e", "g"]  # These follow this node on the ring.
 
@@ -38,6 +38,7 @@ def test_an_idle_node_gives_only_its_successor_a_short_routine_round():
         ({"udp": False}, "udp there"),
         ({"large": False}, "packet size"),
         ({"tcp": REFUSED}, "tcp"),
+        ({"tcp": TIMEOUT}, "tcp"),
         ({"report": PathReport(OWN[0])}, "unlisted"),
     ],
 )
