@@ -35,9 +35,8 @@ from math import inf
 
 from gossipd.core.events import MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE, MemberEvent, UserEvent
 from gossipd.core.node import Node
-from gossipd.core.serf.tags import decode_tags
+from gossipd.core.serf.tags import has_once_tag
 from gossipd.core.swim.table import DEAD, SUSPECT, Member, Status
-from gossipd.model.services.tags import ONCE_PREFIX, YES
 from gossipd.text import to_bytes
 
 HOLD_S = 30.0
@@ -220,8 +219,7 @@ class Once:
     def _update_candidate(self, group: _Group, member: Member, is_live: bool, now: float) -> None:
         """Add a member to the ranking or remove it, according to its tags and to whether it `is_live`."""
         name = member.name
-        tag = ONCE_PREFIX + group.name
-        is_candidate = is_live and tag.encode() in member.meta and decode_tags(member.meta).get(tag) == YES
+        is_candidate = is_live and has_once_tag(member.meta, group.name)
         position = _position(group, name)
         if is_candidate and position is None:
             insort(group.ranking, (to_bytes(name), name))

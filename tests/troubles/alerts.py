@@ -8,15 +8,14 @@ from __future__ import annotations
 
 import signal
 import socket
-import subprocess
 import time
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from email import message_from_string
 
 import tomli_w
 
+from tests.support.disks import small_disk
 from tests.support.netns import Network
 from tests.support.processes import ROOT, Lab, wait_until, wait_until_all_alive
 from tests.troubles.cluster import Daemon
@@ -24,22 +23,24 @@ from tests.troubles.runner import starting
 
 NAMES = ("g1", "g2", "g3", "g4", "g5")
 SERVICES = {"g1": {"web": 8080, "db": 5432}, "g2": {"web": 8080}}
+AFTER_S = 30  # The recipe's `after`.
 MAIL_S = 150.0
 ALL_TURNS_S = 30.0  # Every member has had its turn this long after the first.
 
 
 class Site(Network):
-    def __init__(self, lab: Lab, after_s: int) -> None:
+    def __init__(self, lab: Lab) -> None:
         super().__init__(NAMES)
         lab.keep(self)
-        self.lab, self.agents, self.after_s, self.listeners = lab, lab.agents, after_s, {}
+        self.lab, self.agents, self.listeners = lab, lab.agents, {}
         sendmail = lab.directory / "sendmail"
         sendmail.write_text(f"#!/bin/sh\ncd {lab.directory} && cat >new$$ && mv new$$ $(date +%s%N).mail\n")
         sendmail.chmod(0o755)
         (handler,) = tomllib.loads((ROOT / "packaging/examples/alert-mail.toml").read_text())["handler"]
-        handler |= {"run": f"PATH={lab.directory}:$PATH\n{handler['run']}", "after": after_s}
+        handler |= {"run": f"PATH={lab.directory}:$PATH\n{handler['run']}"}
+        self.disk = lab.keep(small_disk(lab.directory / "g1/state"))
         for name in NAMES:
-            (lab.directory / name / "state").mkdir(parents=True)
+            (lab.directory / name / "state").mkdir(parents=True, exist_ok=True)
             agent = self.agents[name] = Daemon(name, self[name], lab.directory / name, ROOT)
             services = [{"name": service, "port": port} for service, port in SERVICES.get(name, {}).items()]
             settings = {
@@ -53,7 +54,6 @@ class Site(Network):
             agent.config.write_text(tomli_w.dumps(settings | ({"service": services} if services else {})))
             for service in services:
                 self.listen(name, service["port"])
-        self.disk = lab.keep(small_disk(self.agents["g1"].directory / "state"))
 
     def listen(self, name: str, port: int) -> None:
         with self[name].inside():
@@ -77,22 +77,13 @@ class Site(Network):
             self.agents[name].start()
 
 
-@contextmanager
-def small_disk(directory):
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256k", "tmpfs", directory], check=True)
-    try:
-        yield directory
-    finally:
-        subprocess.run(["umount", "--lazy", directory], check=True)
-
-
 def deploy_and_rolling_restart(site: Site) -> None:
     for name in SERVICES:
         site.listeners[name, 8080].close()
         time.sleep(3)
         site.listen(name, 8080)
     site.restart(*NAMES)
-    time.sleep(site.after_s)
+    time.sleep(AFTER_S)
 
 
 def power_cut(site: Site, names=("g1",)) -> None:
@@ -112,13 +103,13 @@ def cut_cable(site: Site) -> None:
 
 
 def full_disk(site: Site) -> None:
-    subprocess.run(["cp", "/dev/zero", site.disk / "ballast"], capture_output=True)
+    site.disk.fill()
     site.wait_for_mail(1)
-    (site.disk / "ballast").unlink()
+    site.disk.free()
 
 
 def crash_loop(site: Site) -> None:
-    for _ in range((site.after_s + 60) // 7):
+    for _ in range((AFTER_S + 60) // 7):
         site.agents["g1"].kill()
         time.sleep(2)
         site.agents["g1"].start()
@@ -126,7 +117,7 @@ def crash_loop(site: Site) -> None:
 
 
 def service_crash_loop(site: Site) -> None:
-    for _ in range((site.after_s + 60) // 7):
+    for _ in range((AFTER_S + 60) // 7):
         site.listeners["g2", 8080].close()
         time.sleep(2)
         site.listen("g2", 8080)
@@ -137,7 +128,7 @@ def shutdown(site: Site) -> None:
     site.stop("g1", signal.SIGINT)
     wait_until(site.mails, "the mail", MAIL_S)
     site.restart(*NAMES[1:])
-    time.sleep(site.after_s + ALL_TURNS_S)
+    time.sleep(AFTER_S + ALL_TURNS_S)
     assert len(site.mails()) == 1
     site.agents["g1"].start()
 
@@ -155,12 +146,12 @@ INCIDENTS = {
 }
 
 
-def run_incident(name: str, after_s: int = 30) -> list[str]:
+def run_incident(name: str) -> list[str]:
     """Cause and repair an incident in a new cluster, verify the subjects of its mails, and return the mails."""
     happen, members = INCIDENTS[name]
     with Lab() as lab:
         with starting:
-            site = Site(lab, after_s)
+            site = Site(lab)
             for agent in site.agents.values():
                 agent.start()
         wait_until_all_alive(*site.agents.values())

@@ -104,7 +104,7 @@ class Isolation:
     def on_probe_failed(self, started: float, ping_was_sent: bool, now: float) -> None:
         """Begin a search if no member has responded since `started`, when the failed probe began."""
         history = self._states.probe_history
-        is_overloaded = history.is_behind or history.is_stalling(now) or history.has_just_stalled(now)
+        is_overloaded = history.is_short_of_cpu(now) or history.is_stalling(now)
         if ping_was_sent and is_overloaded and history.last_ping_received >= started:
             return  # This node has probably not read the responses yet. More pings would make that worse.
         if self._last_response < started and self._next_round == inf:

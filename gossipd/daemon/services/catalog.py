@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from copy import copy
-from functools import lru_cache
 from time import thread_time
 
 from gossipd.core.events import Event, MemberEvent
-from gossipd.core.serf.tags import DECODED_CACHE_SIZE, decode_tags
+from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.table import Member, Status
 from gossipd.daemon.engine import Engine
 from gossipd.model.services.catalog import Catalog, History
-from gossipd.model.services.tags import SERVICE_PREFIX, Announcement, announcements
+from gossipd.model.services.tags import SERVICE_PREFIX, Announcement
 
 REBUILD_SHARE = 0.1
 """While the member list keeps changing, rebuilding the catalog takes at most this share of the time."""
@@ -73,9 +72,4 @@ class CurrentCatalog:
 
 def services_of(member: Member) -> tuple[Announcement, ...]:
     """Return the services that a member announces. A member without any costs only a search in its metadata."""
-    return _decode_services(member.meta) if _PREFIX_BYTES in member.meta else ()
-
-
-@lru_cache(maxsize=DECODED_CACHE_SIZE)
-def _decode_services(meta: bytes) -> tuple[Announcement, ...]:
-    return tuple(announcements(decode_tags(meta)))
+    return decode_services(member.meta)

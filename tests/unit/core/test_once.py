@@ -117,7 +117,7 @@ def test_a_tag_with_another_value_makes_no_candidate():
 
 def test_events_and_failures_decode_no_tags_among_a_thousand_members(monkeypatch):
     standby = Standby(*(f"n{number:04}" for number in range(1000)))
-    monkeypatch.delattr(once_module, "decode_tags")
+    monkeypatch.delattr(once_module, "has_once_tag")
     standby.send(1)
     standby.fail("n0000")
     assert [(decided.decision, decided.runner) for decided in standby.once.advance(NOW)] == [

@@ -28,6 +28,7 @@ LOGGED_ELSEWHERE = {
 def test_every_cause_has_a_row_and_an_unknown_one_is_an_ordinary_trouble():
     assert list(CAUSES) == list(TroubleCause)
     assert traits_of("gremlins") == CauseTraits()
+    assert traits_of("disk") == CauseTraits(is_local_fault=True)
 
 
 def test_the_causes_are_those_that_the_documentation_promises():
@@ -40,6 +41,12 @@ def test_the_causes_are_those_that_the_documentation_promises():
     [
         ("is_harmless", {"drained", "left out", "restart", "stranger", "unreached seed"}),
         ("cuts_off", CUTS_OFF),
+        ("is_local_fault", {"check", "clock", "disk", "handler", "name", "resources", "settings", "subsystem"}),
+        (
+            "may_be_load",
+            {"down", "loss", "overload", "packet size", "slow", "tcp", "udp here", "udp there", "unknown"}
+            | {"unreachable"},
+        ),
         ("is_searching", {"seeds", "starting"}),
         (
             "common_reason",

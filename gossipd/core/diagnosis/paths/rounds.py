@@ -261,11 +261,11 @@ class Rounds:
         self.next_step = max(now, self._next_round) if self._waiting else inf
         for path in current.paths:
             results = current.results[path.name]
-            judge = self._tester.judge(path, current.started, now, ACKS_NEEDED)
             is_unexplained = not path.pings.passed_since(current.started) and results[0].outcome is Outcome.OPEN
             if is_unexplained and current.commands and not path.finding:
                 # Nothing shows why, but the member has not proved to be well either.
                 observed = wording.UNEXPLAINED.format(duration_s=now - current.started)
+                judge = self._tester.judge(path, current.started, now, ACKS_NEEDED)
                 results[0] = judge.allow_for_load(
                     Result(Test.PING, Outcome.FAILED, observed, TroubleCause.UNKNOWN, current.started)
                 )
@@ -273,6 +273,8 @@ class Rounds:
         for path in current.paths:
             if path.confirmed_at == now and path.finding is not None:
                 self._tester.confirm(path, now)  # Its controls may have been concluded after it.
+        if not current.commands:
+            return
         needs_clock = self._tester.read_clock(now).is_needed
         summaries = [
             _summarize(path, current.results[path.name], current.started, needs_clock) for path in current.paths

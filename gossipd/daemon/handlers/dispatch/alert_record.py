@@ -11,14 +11,13 @@ import trio
 
 from gossipd.core.alerts.exchange import TIMEOUT_S, SharedLedger
 from gossipd.core.alerts.ledger import Ledger
-from gossipd.core.serf.tags import decode_tags
+from gossipd.core.serf.tags import has_once_tag
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.state.files import read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import WireError
-from gossipd.model.services.tags import ONCE_PREFIX, YES
 from gossipd.text import to_bytes
 
 KEEPERS = 5  # So many members keep the ledger. The others ask them when they need it.
@@ -37,7 +36,7 @@ class AlertRecord:
         self.unable: set[str] = set()  # These keepers are failing, or have the tag for another handler.
         self._engine = engine
         self._key = key
-        self._tag = ONCE_PREFIX + once if once else ""
+        self._once = once
         self._path = f"{snapshot_path}.alerts-{key}" if snapshot_path else ""
         self._saved = self.ledger.alerts
         self._write_lock = threading.Lock()  # A write that hangs leaves its thread behind.
@@ -75,10 +74,10 @@ class AlertRecord:
     def candidates(self) -> list[Member]:
         """Return the candidates that are alive or have failed, in the order of their names."""
         node = self._engine.node
-        if self._tag and node.members_version != self._members_version:
+        if self._once and node.members_version != self._members_version:
             self._members_version = node.members_version
             members = (one for one in (*node.members(), *node.unlisted()) if one.status in ("alive", "failed"))
-            tagged = (member for member in members if decode_tags(member.meta).get(self._tag) == YES)
+            tagged = (member for member in members if has_once_tag(member.meta, self._once))
             self._candidates = sorted(tagged, key=lambda member: to_bytes(member.name))
         return self._candidates
 

@@ -33,8 +33,8 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.alert_record import KEEPERS, AlertRecord
 from gossipd.daemon.handlers.dispatch.alert_text import describe_troubles, trouble_event
 from gossipd.daemon.handlers.dispatch.executor import Executor
+from gossipd.daemon.handlers.dispatch.faults import OUTPUT_ADVICE
 from gossipd.daemon.health.faults import Fault
-from gossipd.model.advice import advise, command
 from gossipd.model.troubles import Trouble, TroubleCause, traits_of
 from gossipd.text import to_bytes
 
@@ -282,10 +282,8 @@ class Alerter:
 
     def _fault(self) -> Fault:
         """Return the fault of a failed run. If it were shared, it would displace the real trouble in others' alerts."""
-        advice = advise("for its output, run:", command("journalctl -eu gossipd"))
-        return replace(
-            self._executor.faults.fault(self.handler, "has failed to send an alert", advice), is_shared=False
-        )
+        fault = self._executor.faults.fault(self.handler, "has failed to send an alert", OUTPUT_ADVICE)
+        return replace(fault, is_shared=False)
 
     def _end_failures(self) -> None:
         self._retry_s = RETRY_MIN_S

@@ -28,7 +28,7 @@ from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, Backlog
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.user import HandlerError
-from gossipd.daemon.handlers.signatures.claim import CannotVerify
+from gossipd.daemon.handlers.signatures.claim import REVOKED_SUFFIX, CannotVerify
 from gossipd.daemon.health.faults import Fault, shortage_fault
 from gossipd.model.advice import Advice, advise, command
 from gossipd.model.troubles import TroubleCause
@@ -44,7 +44,7 @@ SERVICE_GRACE_S = 3.0  # The handler service may be unavailable for this long, a
 EVENTS_TEXT_MAX = 40  # A reason has at most this many characters of a handler's events.
 NOT_EXECUTED = (126, 127)  # A shell exits with these statuses if it cannot execute or find a command.
 
-_LOG_ADVICE = advise("for its output, run:", command("journalctl -eu gossipd"))
+OUTPUT_ADVICE = advise("for its output, run:", command("journalctl -eu gossipd"))
 
 
 @dataclass(slots=True, eq=False)
@@ -142,12 +142,12 @@ class HandlerFaults:
         if handler.is_signed_exec:
             self._end_failures(record, event)
         elif result.timed_out:
-            advice = advise("if it needs more time, raise its timeout", *_LOG_ADVICE)
+            advice = advise("if it needs more time, raise its timeout", *OUTPUT_ADVICE)
             self._note_failure(handler, event, f"timed out after {handler.timeout_s:g} s", advice)
         elif result.status < 0:
-            self._note_failure(handler, event, f"was killed by signal {-result.status}", _LOG_ADVICE)
+            self._note_failure(handler, event, f"was killed by signal {-result.status}", OUTPUT_ADVICE)
         elif not isinstance(event, QueryEvent) or result.status in NOT_EXECUTED:
-            self._note_failure(handler, event, f"exited with status {result.status}", _LOG_ADVICE)
+            self._note_failure(handler, event, f"exited with status {result.status}", OUTPUT_ADVICE)
         elif record.last_failed_for_query:  # The script has answered, so it no longer fails for queries.
             self._end_failures(record, event)
 
@@ -258,7 +258,7 @@ class HandlerFaults:
 def _signers_stamp(handler: Handler, now: float) -> list[object]:
     """Return a value that changes with the handler's file of signers and its revocation list."""
     stamp: list[object] = []
-    for path in (handler.signers, f"{handler.signers}.revoked") if handler.signers else ():
+    for path in (handler.signers, handler.signers + REVOKED_SUFFIX) if handler.signers else ():
         try:
             status = os.stat(path)
             stamp.append((status.st_ino, status.st_ctime_ns))

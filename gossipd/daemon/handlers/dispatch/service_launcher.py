@@ -75,7 +75,7 @@ class ServiceLauncher(Launcher):
         self._socket_path = socket_path
         self._environment = {RPC_VARIABLE: os.fsencode(rpc_address)}
         self._last_failure: Advice = ()  # This is why the service was unreachable, until it has replied again.
-        self._failed = trio.Event()
+        self._needs_check = trio.Event()
         self._signers_errors: dict[str, str] = {}  # why the service cannot verify signatures, by file of signers
         self._have_signers_changed = False
 
@@ -88,7 +88,7 @@ class ServiceLauncher(Launcher):
 
     def review_signers(self) -> None:
         self._have_signers_changed = True
-        self._failed.set()
+        self._needs_check.set()
 
     def unavailable_reason(self) -> Advice:
         """Return why the last request failed, or that the socket is gone. Connecting would start an idle service."""
@@ -100,7 +100,7 @@ class ServiceLauncher(Launcher):
         """Whenever the service has been unreachable or unable to verify, send it harmless requests until that ends."""
         while True:
             with trio.move_on_after(SIGNERS_RETRY_S if self._signers_errors else inf) as pause:
-                await self._failed.wait()
+                await self._needs_check.wait()
             if self._have_signers_changed or (pause.cancelled_caught and self._signers_errors):
                 self._have_signers_changed = False
                 with suppress(HandlerError):
@@ -112,13 +112,13 @@ class ServiceLauncher(Launcher):
                 with suppress(HandlerError):
                     await self._ask(Request(kind=TOKENS))
             if not self._have_signers_changed:
-                self._failed = trio.Event()
+                self._needs_check = trio.Event()
 
     async def accept_settings(self) -> None:
         """Ask the service to record the handlers in the settings files, and wait until it has. Raises HandlerError."""
         self._signers_errors = decode_signers_errors(await self._ask(Request(kind=ACCEPT)))
         if self._signers_errors:
-            self._failed.set()
+            self._needs_check.set()
 
     async def _ask(self, request: Request, reply_bytes_max: int = REPLY_BYTES_MAX) -> bytes:
         """Send a request that runs no script, and return the reply. Raises HandlerError."""
@@ -140,7 +140,7 @@ class ServiceLauncher(Launcher):
             yield
         except ServiceUnreachable as error:
             self._last_failure = error.explanation
-            self._failed.set()
+            self._needs_check.set()
             raise
 
     async def start(
@@ -176,7 +176,7 @@ class ServiceLauncher(Launcher):
             result = await self._finish(stream, timeout_s, on_near_timeout, is_signed=True)
         except CannotVerify as refusal:
             if signers not in self._signers_errors:
-                self._failed.set()
+                self._needs_check.set()
             self._signers_errors[signers] = refusal.reason
             raise
         self._signers_errors.pop(signers, None)

@@ -10,6 +10,7 @@ import os
 import subprocess
 
 from gossipd.config.source import decode_text, open_regular_file
+from gossipd.daemon.handlers.signatures.claim import REVOKED_SUFFIX
 from gossipd.daemon.handlers.signatures.signers_file import KEY_IN_TEXT
 from gossipd.errors import ConfigError
 from gossipd.model.ssh_keys import decode_key, format_key, is_complete, parse_certificate, type_of
@@ -21,7 +22,7 @@ _KRL_START = b"SSHKRL\n\0"
 
 def revocations_path(signers_path: str) -> str:
     """Return the path of the list for a file of signers, or "" if there is none. A broken link counts as a list."""
-    path = f"{signers_path}.revoked"
+    path = signers_path + REVOKED_SUFFIX
     return path if os.path.lexists(path) else ""
 
 

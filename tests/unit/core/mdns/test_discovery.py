@@ -121,7 +121,7 @@ def test_a_loopback_address_is_announced_and_joined_on_loopback_only():
     assert host.found == [("127.0.0.1", 7947)]
 
 
-def test_queries_rounds_are_limited_to_one_a_second():
+def test_queries_on_demand_are_limited_to_one_a_second():
     host, out = Host(), []
     host.run(30.0)
     for now in (30.0, 30.1, 30.9, 31.0):
@@ -508,7 +508,7 @@ def test_delayed_responses_and_goodbyes_are_marked_as_responses():
     assert [one.response for one in responses_in(actions)] == [True, True]
 
 
-def test_the_first_query_rounds_is_sent_at_once_and_the_echo_of_an_announcement_is_ignored():
+def test_the_first_query_on_demand_is_sent_at_once_and_the_echo_of_an_announcement_is_ignored():
     host, out = Host(), []
     host.machine.query_now(0.0, out)
     assert len(queries_in(out)) == 1

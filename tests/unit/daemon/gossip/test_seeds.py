@@ -82,7 +82,13 @@ async def test_a_seed_that_restarts_without_its_state_is_joined_again():
         (
             2,
             ["127.0.0.1", "127.0.0.9"],
-            [("unreached seed", "has not reached 127.0.0.9 (connection refused) of join.seeds")],
+            [
+                (
+                    "unreached seed",
+                    "has not reached 127.0.0.9 (connection refused) of join.seeds, "
+                    "so a part of the cluster may be missing",
+                )
+            ],
         ),
         (1, ["127.0.0.1"], []),
     ],
@@ -93,7 +99,7 @@ async def test_a_seed_that_is_down_is_harmless_unless_the_node_is_alone(count, t
         await trio.sleep(15.0)
         for _ in range(100):
             await trio.sleep(0.1)
-            assert [(one["Cause"], one["Reason"].partition(", so ")[0]) for one in troubles(first)] == expected
+            assert [(one["Cause"], one["Reason"]) for one in troubles(first)] == expected
 
 
 @in_virtual_time
