@@ -149,13 +149,14 @@ class DiscoverySection:
         ),
         "",
         "The cluster name that this node announces. Nodes that announce the same name find and join each other. If "
-        "empty, discovery is off.",
+        "empty, discovery is off. A firewall must admit UDP port 5353.",
     )
     interfaces: tuple[str, ...] = _setting(
         ListOf(Text(), 'a list of interface names such as ["eth0"]'),
         (),
         "The network interfaces to use for discovery. If empty, the daemon uses network.interface if that is an "
-        "interface name, and otherwise all interfaces that support multicast.",
+        "interface name, and otherwise all interfaces that support multicast. At most 32 are used, with IPv4 and "
+        "IPv6 counted separately. The one with the advertised address comes first, and those of containers last.",
     )
     ipv4: bool = _setting(Boolean(), True, "Discover members over IPv4.")
     ipv6: bool = _setting(Boolean(), True, "Discover members over IPv6.")

@@ -6,7 +6,15 @@ import signal
 
 import pytest
 
-from gossipd.daemon.discovery.links import BoundLink, find_links, group_address, open_group_socket, open_query_socket
+from gossipd.daemon.discovery.links import (
+    LINKS_MAX,
+    BoundLink,
+    find_links,
+    group_address,
+    open_group_socket,
+    open_query_socket,
+)
+from gossipd.daemon.net.interfaces import address_on_interface, ipv4_addresses_with_networks
 from tests.support.bridge import FIND_S, Bridge, discovered, seen
 from tests.support.processes import wait_until, wait_until_all_alive, wait_until_all_see
 from tests.support.require import need_iptables
@@ -120,3 +128,60 @@ def two_places() -> list[BoundLink]:
 
     wait_until(lambda: len(places()) == 2, "both interfaces run", FIND_S)
     return places()
+
+
+@pytest.mark.parametrize("other", [Bridge.gossipd, Bridge.serf])
+@pytest.mark.parametrize("family", [{"ipv6": False}, {"ipv4": False}], ids=["ipv4", "ipv6"])
+def test_a_node_whose_announcements_are_lost_finds_others_through_firewalls(lab, other, family):
+    need_iptables("discovery behind a firewall")
+    net = Bridge(lab, "ab")
+    for name in "ab":
+        for program in ("iptables", "ip6tables"):
+            for rule in ("--dport 5353 -j ACCEPT", "--dport 7946 -j ACCEPT", "-j DROP"):
+                net[name].run(program, *f"-A INPUT -i eth0 -p udp {rule}".split())
+    net.split("a")
+    ours, theirs = net.gossipd("ours", "a", **family), other(net, "theirs", "b")
+    lab.start(ours, theirs)
+    wait_until(lambda: discovered(ours, "--wait", "0")["links"], "it listens", FIND_S)
+    assert not seen(ours, "--wait", "4")  # The announcements end after 3 s.
+    net.unite()
+    wait_until(lambda: "theirs" in seen(ours, "--wait", "0"), "a periodic query is answered", FIND_S)
+    wait_until_all_alive(ours, theirs)
+
+
+def test_the_interfaces_of_containers_do_not_displace_the_machines_own(lab):
+    host = Bridge(lab, "a", ipv4=False, gossip=6)["a"]
+    commands = lab.directory / "commands"
+    commands.write_text(
+        "".join(
+            f"link add veth{n} up type veth peer name cali{n}\nlink set cali{n} up\n"
+            f"addr add fe80::{n}/64 dev veth{n} nodad\naddr add 172.17.{n}.1/24 dev cali{n}\n"
+            for n in range(1, 61)
+        )
+    )
+    host.run("ip", "-batch", str(commands))
+    with host.inside():
+        wait_until(lambda: len(find_links([], v4=False, v6=True, loopback=False)) == LINKS_MAX, "the links are up")
+        found = find_links([], v4=True, v6=True, loopback=False, own_host="2001:db8::1")
+    assert (len(found), found[0].link.interface) == (LINKS_MAX, "eth0")
+
+
+@pytest.mark.parametrize("label", ["maas", "eth0x", "lo", "other:1", "eth0:1"])
+def test_an_address_has_its_interface_and_network_whatever_its_label(lab, label):
+    host = Bridge(lab, "a")["a"]
+    host.run("ip", "addr", "add", "10.48.0.1/22", "dev", "eth0", "label", label)
+    with host.inside():
+        found = [f"{interface} {address}" for interface, address in ipv4_addresses_with_networks()]
+        assert found == ["lo 127.0.0.1/8", "eth0 10.47.0.1/24", "eth0 10.48.0.1/22"]
+        assert address_on_interface("eth0:1", ("::", 1)) == (("10.48.0.1", 1) if label == "eth0:1" else None)
+
+
+def test_nodes_with_a_labelled_address_and_an_alternative_interface_name_find_each_other(lab):
+    net = Bridge(lab, "ab", ipv6=False)
+    net["a"].run("sh", "-ec", "ip addr flush dev eth0; ip addr add 10.47.0.1/24 dev eth0 label maas")
+    net["b"].run("ip", "link", "property", "add", "dev", "eth0", "altname", "enp0s3")
+    settings = {"discovery": {"cluster": "app"}, "network": {"interface": "enp0s3"}}
+    agents = net.gossipd("g1", "a", host="0.0.0.0"), lab.gossipd("g2", "0.0.0.0", net["b"].inside, settings=settings)
+    lab.start(*agents)
+    wait_until_all_alive(*agents)
+    assert "no discovery on" not in agents[1].log_text()

@@ -7,8 +7,9 @@ cache of peers, whose addresses go to the daemon to be joined.
 Unlike Serf's agent, gossipd announces itself, withdraws the announcement when it stops, accepts responses at any time,
 and backs off its queries.
 
-Queries are sent from a private port, because a response to port 5353 could be delivered to another program that shares
-that port. RFC 6762 calls these "legacy" queries, and Serf sends them too.
+Each query is sent from two ports. The one from port 5353 (RFC 6762 §5.2) gets responses that pass a firewall which
+admits that port. The one from a private port, a "legacy" query, is for Serf's agents. They always respond by unicast,
+and at port 5353 that response may be delivered to another program.
 """
 
 from __future__ import annotations
@@ -38,6 +39,9 @@ QUERY_PAUSE_ALONE_S = 60.0
 """The longest pause while there are no other members, or some have failed. This is Serf's interval."""
 QUERY_PAUSE_COMPLETE_S = 300.0
 """The longest pause while all members are alive."""
+SHARED_QUERY_PAUSE_S = 2.0
+"""After any node's query from port 5353, periodic ones from that port pause this long for each live member. All nodes
+receive the responses (RFC 6762 §7.3), so their rate would otherwise grow with the cluster."""
 RESPONSE_DELAY_S = (0.02, 0.12)
 """The range of the random delay before a multicast response (RFC 6762 §6)."""
 RESPONSE_PAUSE_S = 1.0
@@ -64,10 +68,11 @@ class _Timer(Enum):
 
 @dataclass(slots=True)
 class SendQuery:
-    """Send a query to the multicast group on `link`, from the private port."""
+    """Send a query to the multicast group on `link`, from the private port, and from port 5353 too if `shared`."""
 
     link: Link
     data: bytes
+    shared: bool = False
 
 
 @dataclass(slots=True)
@@ -119,6 +124,7 @@ class Discovery:
         self._announcements_sent = 0
         self._queries_sent = 0
         self._last_query_at = -inf
+        self._last_shared_query_at: dict[Link, float] = {}  # when any node last queried from port 5353
         self._last_multicast_at = -inf
         self._last_query = b""
         self._packet_budget = TokenBucket(PACKETS_PER_S, PACKETS_BURST)
@@ -134,6 +140,7 @@ class Discovery:
         """Replace the set of links. If any of them is new, restart the announcements and the queries."""
         previous = self.links
         self.links = dict.fromkeys(links)
+        self._last_shared_query_at = {link: self._last_shared_query_at.get(link, -inf) for link in self.links}
         if self.links.keys() - previous.keys():
             start = max(now, self._last_multicast_at + RESPONSE_PAUSE_S)
             self._announcements_sent = self._queries_sent = 0
@@ -181,7 +188,7 @@ class Discovery:
     def query_now(self, now: float, out: list[Action]) -> None:
         """Send a query for a user who wants a current list, unless one was sent within the last second."""
         if now >= self._last_query_at + QUERY_PAUSE_S:
-            self._send_query(now, out)
+            self._send_query(now, out, shared_pause_s=0.0)
 
     def move(self, address: Address, now: float, out: list[Action]) -> None:
         """Withdraw this node's records, and announce new ones for its new `address`."""
@@ -217,9 +224,9 @@ class Discovery:
     def _periodic_query(self, now: float, out: list[Action]) -> None:
         """Send the periodic query, report the current peers, and schedule the next query."""
         self._timers.set(_Timer.QUERY, now + QUERY_PAUSE_ALONE_S)  # a fallback, in case the code below raises
-        self._send_query(now, out)
-        out.append(PeersFound(self.peers.addresses(now)))  # some records may have expired
         alive, failed = self._count_members()
+        self._send_query(now, out, shared_pause_s=SHARED_QUERY_PAUSE_S * alive)
+        out.append(PeersFound(self.peers.addresses(now)))  # some records may have expired
         # Every member responds to every query, so large clusters query less often.
         if alive and not failed:
             longest_pause = max(QUERY_PAUSE_COMPLETE_S, 2.0 * alive)
@@ -229,11 +236,16 @@ class Discovery:
         self._queries_sent += 1
         self._timers.set(_Timer.QUERY, now + pause * self._rng.uniform(0.9, 1.1))
 
-    def _send_query(self, now: float, out: list[Action]) -> None:
-        """Send a query for the cluster's service on every link."""
+    def _send_query(self, now: float, out: list[Action], shared_pause_s: float) -> None:
+        """Query for the cluster's service on every link, also from port 5353 if no node has for `shared_pause_s`."""
+        # The ID is random instead of 0, so that this node can tell its own query from those of others.
         self._last_query = encode(Packet(id=self._rng.getrandbits(16), questions=[Question(self.service.name, PTR)]))
         self._last_query_at = now
-        out.extend(SendQuery(link, self._last_query) for link in self.links)
+        for link in self.links:
+            shared = now >= self._last_shared_query_at[link] + shared_pause_s
+            if shared:
+                self._last_shared_query_at[link] = now
+            out.append(SendQuery(link, self._last_query, shared))
 
     # --- received queries ---
 
@@ -243,6 +255,10 @@ class Discovery:
         if not records or link not in self._links_to_announce_on() or self._is_known_answer(packet, records):
             return
         if source[1] == MDNS_PORT:
+            if self.service.ptr_record in records and not packet.records:
+                self._last_shared_query_at[link] = now
+            if all(question.type == PTR for question in packet.questions):
+                records.pop(self.service.txt_record, None)  # `service.py` explains why
             if not self._pending_records:  # one response serves all queries that arrive during the delay
                 soonest = now + self._rng.uniform(*RESPONSE_DELAY_S)
                 self._timers.set(_Timer.RESPOND, max(soonest, self._last_multicast_at + RESPONSE_PAUSE_S))

@@ -3,6 +3,9 @@
 A member is an instance of the service `_serf_CLUSTER._tcp.local`, and has four records. A PTR record leads from the
 service to the instance, an SRV record gives the instance's host name and port, an A or AAAA record gives that host's IP
 address, and a TXT record has a description.
+
+The TXT record is multicast only on request. A Serf agent that happens to be waiting for responses joins any node whose
+four records it receives, even one of another cluster.
 """
 
 from __future__ import annotations
@@ -58,7 +61,8 @@ class ServiceRecords:
         self.address_record = Record(self.host, AAAA if ":" in host else A, TTL_S, host=host, flush=True)
         description = f"Serf '{cluster}' cluster".encode()
         self.txt_record = Record(self.instance, TXT, TTL_S, text=bytes((len(description),)) + description, flush=True)
-        self.records = [self.ptr_record, self.srv_record, self.address_record, self.txt_record]
+        self._announced = [self.ptr_record, self.srv_record, self.address_record]
+        self.records = [*self._announced, self.txt_record]
         self._enumeration_record = Record(SERVICES, PTR, TTL_S, target=self.name)
         # Every relevant packet contains one of these encoded labels.
         self._markers = [bytes((len(label),)) + label.lower() for label in (self.name[0], self.host[0], b"_dns-sd")]
@@ -119,12 +123,12 @@ class ServiceRecords:
         return to_text(b".".join(instance[:length]))
 
     def announcement(self) -> bytes:
-        """Return an encoded response that announces all of this node's records."""
-        return encode(Packet(response=True, records=self.records))
+        """Return an encoded response that announces this node."""
+        return encode(Packet(response=True, records=self._announced))
 
     def goodbye(self) -> bytes:
-        """Return an encoded response that withdraws all of this node's records, by giving them a TTL of 0."""
-        return encode(Packet(response=True, records=[replace(record, ttl=0) for record in self.records]))
+        """Return an encoded response that withdraws the announced records, by giving them a TTL of 0."""
+        return encode(Packet(response=True, records=[replace(record, ttl=0) for record in self._announced]))
 
 
 def _instance_label(node: str) -> bytes:

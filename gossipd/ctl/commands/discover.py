@@ -54,7 +54,8 @@ def _explain_empty_result(discovered: Discovered) -> str:
     interfaces = sorted({interface for interface, _, _ in discovered.links})
     if not interfaces:
         return "no network interface is usable for discovery"
-    return f"no node of cluster {discovered.cluster!r} found on {', '.join(interfaces)}"
+    where = ", ".join(interfaces)
+    return f"no node of cluster {discovered.cluster!r} found on {where}; firewalls must admit UDP port 5353"
 
 
 def _discovered_json(discovered: Discovered) -> dict[str, object]:

@@ -1,7 +1,8 @@
 """Finds the links on which mDNS discovery can run, and opens their sockets.
 
 A link is one address family on one interface. It has two sockets: the group socket on port 5353, which receives
-multicast packets and sends responses, and the query socket on a private port, which sends this node's queries.
+multicast packets and sends queries and responses, and the query socket on a private port, which sends legacy queries.
+A third one is open only for a moment after a query: see `open_unicast_socket`.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Interface, IPv6Interface
 
 from gossipd.core.mdns.links import MDNS_PORT, Link
+from gossipd.daemon.address.candidates import ranked_candidates
 from gossipd.daemon.net.interfaces import (
     IFF_LOOPBACK,
     IFF_MULTICAST,
@@ -21,12 +23,13 @@ from gossipd.daemon.net.interfaces import (
     interface_flags,
     ipv4_addresses_with_networks,
     ipv6_addresses_with_networks,
+    primary_name,
 )
 
 # These are the multicast groups of mDNS.
 GROUP_V4 = "224.0.0.251"
 GROUP_V6 = "ff02::fb"
-LINKS_MAX = 32  # This bounds the number of open files, since each link needs two sockets.
+LINKS_MAX = 32  # This bounds the number of open files, since each link needs up to three sockets.
 HOP_LIMIT = 255  # RFC 6762 §11 asks for this TTL.
 
 _IP_MULTICAST_ALL = 49  # This is the value from linux/in.h. Python has no name for it.
@@ -41,12 +44,13 @@ class BoundLink:
     host: str  # This is our address on the link. For IPv6 it is the link-local address, if there is one.
 
 
-def find_links(names: Sequence[str], v4: bool, v6: bool, loopback: bool) -> list[BoundLink]:
-    """Return the usable links of the enabled families (`v4`, `v6`), at most LINKS_MAX and IPv4 first.
+def find_links(names: Sequence[str], v4: bool, v6: bool, loopback: bool, own_host: str = "") -> list[BoundLink]:
+    """Return the usable links of the enabled families (`v4`, `v6`), at most LINKS_MAX.
 
     If `names` is not empty, it selects the interfaces. Otherwise they are the loopback interfaces if `loopback` is
-    True, and all other interfaces that support multicast if it is False.
+    True, and all other interfaces that support multicast if it is False. `own_host` is the advertised address.
     """
+    names = [primary_name(name) for name in names]
     addresses: list[tuple[str, IPv4Interface | IPv6Interface]] = []
     if v4:
         addresses += ipv4_addresses_with_networks()
@@ -67,7 +71,17 @@ def find_links(names: Sequence[str], v4: bool, v6: bool, loopback: bool) -> list
         source = next((address for address in own_addresses if is_v6 and address.is_link_local), own_addresses[0])
         link = Link(interface, is_v6, tuple(address.network for address in own_addresses))
         bound_links.append(BoundLink(link, index, str(source.ip)))
+    if len(bound_links) > LINKS_MAX:
+        _sort_by_importance(bound_links, own_host)
     return bound_links[:LINKS_MAX]
+
+
+def _sort_by_importance(bound_links: list[BoundLink], own_host: str) -> None:
+    """Sort links as the addresses of their interfaces rank for advertising, with that of `own_host` first."""
+    ranks: dict[str, int] = {}
+    for candidate in sorted(ranked_candidates(ipv4_only=False), key=lambda candidate: candidate.host != own_host):
+        ranks.setdefault(candidate.interface, len(ranks))
+    bound_links.sort(key=lambda bound: (ranks.get(bound.link.interface, len(ranks)), bound.index))
 
 
 def _is_selected(interface: str, names: Sequence[str], loopback: bool) -> bool:
@@ -117,11 +131,33 @@ def open_query_socket(bound: BoundLink) -> socket.socket:
     try:
         sock.setblocking(False)
         _set_multicast_interface(sock, bound)
-        sock.bind((bound.host, 0, 0, bound.index) if bound.link.v6 else (bound.host, 0))
+        sock.bind(_own_address(bound, 0))
     except BaseException:
         sock.close()
         raise
     return sock
+
+
+def open_unicast_socket(bound: BoundLink) -> socket.socket:
+    """Open a socket for unicast responses to port 5353. Raises OSError, also if another program receives those.
+
+    SO_REUSEADDR is set only after binding, so the socket takes no packets from a running avahi, and does not prevent
+    one from starting. It would take the packets of the latter, and must therefore be closed soon.
+    """
+    sock = socket.socket(_socket_family(bound), socket.SOCK_DGRAM)
+    try:
+        sock.setblocking(False)
+        sock.bind(_own_address(bound, MDNS_PORT))
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    except BaseException:
+        sock.close()
+        raise
+    return sock
+
+
+def _own_address(bound: BoundLink, port: int) -> tuple[str, int] | tuple[str, int, int, int]:
+    """Return this machine's address on the link, in the form that `bind` expects."""
+    return (bound.host, port, 0, bound.index) if bound.link.v6 else (bound.host, port)
 
 
 def group_address(bound: BoundLink) -> tuple[str, int] | tuple[str, int, int, int]:

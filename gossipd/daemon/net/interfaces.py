@@ -2,6 +2,9 @@
 
 IPv4 addresses and interface flags come from the ioctls in netdevice(7), and IPv6 addresses and routes from /proc. The
 service's sandbox allows no netlink sockets.
+
+The ioctls know an IPv4 address by its label, and assume that this is the interface's name or an alias such as "eth0:1".
+For any other label, `_interface_with` and `_routed_prefix_length` find the interface and the network.
 """
 
 from __future__ import annotations
@@ -12,7 +15,8 @@ import struct
 import sys
 from array import array
 from collections.abc import Iterator
-from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_network
+from contextlib import suppress
+from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, ip_address, ip_network
 from itertools import islice
 from typing import NamedTuple
 
@@ -26,6 +30,8 @@ IPV4_ADDRESSES_MAX = 1024
 """The number of entries in the buffer that the kernel fills. Any further addresses are ignored."""
 ROUTES_MAX = 64
 """The number of routes that are searched for the default route. A router may have a million."""
+NETWORK_ROUTES_MAX = 1024
+"""The number of routes that are searched for the network of an address."""
 
 # These are the interface flags and the ioctl requests from netdevice(7).
 IFF_UP = 0x1
@@ -34,6 +40,7 @@ IFF_RUNNING = 0x40
 IFF_MULTICAST = 0x1000
 _SIOCGIFCONF = 0x8912
 _SIOCGIFFLAGS = 0x8913
+_SIOCGIFADDR = 0x8915
 _SIOCGIFNETMASK = 0x891B
 
 # These requests and their sizes come from linux/sockios.h, linux/ethtool.h and linux/if_bridge.h.
@@ -57,10 +64,12 @@ _IFA_F_DEPRECATED = 0x20
 _IFA_F_TENTATIVE = 0x40
 
 _PROC_IF_INET6 = "/proc/self/net/if_inet6"  # The service has no /proc/net, because its unit sets ProcSubset=pid.
+_PROC_DEV = "/proc/self/net/dev"
 _PROC_ROUTE = "/proc/self/net/route"
 # These addresses are reserved for documentation, so normally only a default route matches them.
 _ROUTE_PROBES = ("192.0.2.1", "2001:db8::1")
 _DISCARD_PORT = 9
+_ALL_HOSTS_GROUP = "224.0.0.1"  # Every interface is in this multicast group, so joining it sends nothing.
 
 InterfaceAddress = tuple[str, str]
 """The name of an interface, and one of its addresses in numeric form."""
@@ -73,6 +82,14 @@ class _Ipv6Entry(NamedTuple):
     host: str
     prefix_length: int
     flags: int
+
+
+class _Route(NamedTuple):
+    """One IPv4 route in the kernel's table."""
+
+    interface: str
+    network: IPv4Network
+    is_direct: bool  # The route has no gateway.
 
 
 def _all_addresses() -> list[InterfaceAddress]:
@@ -130,7 +147,21 @@ def _hosts_of(interface: str) -> list[str]:
         socket.if_nametoindex(interface)
     except (OSError, ValueError):
         raise GossipdError(f"Invalid network interface '{interface}': no such network interface") from None
-    return [host for label, host in addresses if _strip_alias(label) == interface]
+    if ":" in interface:
+        return [host for label, host in addresses if label == interface]
+    name = primary_name(interface)
+    return [host for label, host in addresses if _strip_alias(label) == name]
+
+
+def primary_name(interface: str) -> str:
+    """Return the name under which the kernel lists an interface that may be given by an alternative name or an alias.
+
+    An unknown name is returned unchanged.
+    """
+    try:
+        return socket.if_indextoname(socket.if_nametoindex(interface))
+    except (OSError, ValueError):
+        return interface
 
 
 def _strip_alias(label: str) -> str:
@@ -193,22 +224,64 @@ def ipv4_addresses() -> list[InterfaceAddress]:
         used_bytes = struct.unpack("iP", ifconf)[0]
         for offset in range(0, used_bytes, _IFREQ_BYTES):
             ifreq = table[offset : offset + _IFREQ_BYTES].tobytes()
-            if _read_flags(sock, ifreq) & IFF_UP:
-                label = ifreq[_IFREQ_NAME].partition(b"\0")[0].decode(errors="replace")
-                addresses.append((label, socket.inet_ntoa(ifreq[_IFREQ_IPV4_ADDRESS])))
+            label = ifreq[_IFREQ_NAME].partition(b"\0")[0].decode(errors="replace")
+            host = socket.inet_ntoa(ifreq[_IFREQ_IPV4_ADDRESS])
+            name = label if _read_address(sock, _SIOCGIFADDR, label, host) == host else _interface_with(host)
+            if _read_flags(sock, struct.pack("16s24x", name.encode())) & IFF_UP:
+                addresses.append((name, host))
     return addresses
 
 
 def ipv4_addresses_with_networks() -> Iterator[tuple[str, IPv4Interface]]:
     """Yield the interface name, and the address with its netmask, for each IPv4 address of an interface that is up."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        for label, host in ipv4_addresses():
-            ifreq = struct.pack("16sH2x4s16x", label.encode(), socket.AF_INET, socket.inet_aton(host))
-            try:
-                netmask = socket.inet_ntoa(fcntl.ioctl(sock, _SIOCGIFNETMASK, ifreq)[_IFREQ_IPV4_ADDRESS])
-            except OSError:
-                continue  # The address has just been removed.
-            yield _strip_alias(label), IPv4Interface(f"{host}/{netmask}")
+        for name, host in ipv4_addresses():
+            netmask = _read_address(sock, _SIOCGIFNETMASK, name, host)
+            if netmask and _read_address(sock, _SIOCGIFADDR, name, host) == host:
+                yield _strip_alias(name), IPv4Interface(f"{host}/{netmask}")
+            elif _interface_with(host) == name:  # Otherwise the address has just been removed.
+                yield name, IPv4Interface((host, _routed_prefix_length(name, host)))
+
+
+def _read_address(sock: socket.socket, request: int, label: str, host: str) -> str:
+    """Return the result of an ioctl about the address `host`, or "" if it fails.
+
+    If `host` does not have this `label`, the kernel answers for the first address that does.
+    """
+    ifreq = struct.pack("16sH2x4s16x", label.encode(), socket.AF_INET, socket.inet_aton(host))
+    try:
+        return socket.inet_ntoa(fcntl.ioctl(sock, request, ifreq)[_IFREQ_IPV4_ADDRESS])
+    except OSError:
+        return ""
+
+
+def _interface_with(host: str) -> str:
+    """Return the name of the interface that has the IPv4 address `host`, or "" if there is none.
+
+    A socket can join a multicast group on "the interface with this address", and can leave it only on that interface.
+    """
+    group = socket.inet_aton(_ALL_HOSTS_GROUP)
+    with (
+        suppress(OSError),
+        socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock,
+        open(_PROC_DEV, errors="replace") as lines,
+    ):
+        sock.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, group + socket.inet_aton(host))
+        for name in (line.partition(":")[0].strip() for line in lines if ":" in line):
+            with suppress(OSError):
+                ip_mreqn = struct.pack("4s4xi", group, socket.if_nametoindex(name))
+                sock.setsockopt(socket.IPPROTO_IP, socket.IP_DROP_MEMBERSHIP, ip_mreqn)
+                return name
+    return ""
+
+
+def _routed_prefix_length(interface: str, host: str) -> int:
+    """Return the prefix length of the smallest network with `host` that `interface` reaches directly, or else 32."""
+    address = ip_address(host)
+    networks = (
+        route.network for route in _read_routes(NETWORK_ROUTES_MAX) if route.interface == interface and route.is_direct
+    )
+    return max((network.prefixlen for network in networks if network.prefixlen and address in network), default=32)
 
 
 def ipv6_addresses() -> list[InterfaceAddress]:
@@ -257,16 +330,17 @@ def default_route_interface() -> str:
 
     Packets may take another way, because a VPN can override that route without removing it.
     """
-    try:
-        with open(_PROC_ROUTE, errors="replace") as lines:
-            # The kernel lists the routes by destination and then by metric, so 0.0.0.0 is among the first.
-            for line in islice(lines, 1, ROUTES_MAX):
-                interface, _destination, _gateway, _flags, _references, _uses, _metric, mask, *_ = line.split()
-                if not int(mask, 16):
-                    return interface
-    except OSError:
-        pass
-    return ""
+    # The kernel lists the routes by destination and then by metric, so 0.0.0.0 is among the first.
+    return next((route.interface for route in _read_routes(ROUTES_MAX) if not route.network.prefixlen), "")
+
+
+def _read_routes(count_max: int) -> Iterator[_Route]:
+    """Yield the first IPv4 routes of the main table, or none if it cannot be read."""
+    with suppress(OSError), open(_PROC_ROUTE, errors="replace") as lines:
+        for line in islice(lines, 1, 1 + count_max):
+            interface, destination, gateway, _flags, _references, _uses, _metric, mask, *_ = line.split()
+            network = IPv4Network((socket.ntohl(int(destination, 16)), int(mask, 16).bit_count()))
+            yield _Route(interface, network, is_direct=not int(gateway, 16))
 
 
 def default_route_sources() -> list[str]:

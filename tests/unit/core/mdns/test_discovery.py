@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipd.core.mdns import discovery
-from gossipd.core.mdns.discovery import PeersFound, SendQuery, SendResponse
+from gossipd.core.mdns.discovery import SHARED_QUERY_PAUSE_S, PeersFound, SendQuery, SendResponse
 from gossipd.core.mdns.messages import ANY, PTR, SRV, TXT, A, Packet, Question, Record, encode
 from gossipd.core.mdns.service import SERVICES, ServiceRecords, service_name
 from tests.support.paths import ROOT
@@ -47,7 +47,7 @@ def test_at_start_it_announces_itself_three_times_on_every_link():
     actions = of_type(host.run(20.0), SendResponse)
     assert host.when(SendResponse) == [0.0, 0.0, 1.0, 1.0, 3.0, 3.0]
     assert [action.link for action in actions] == 3 * [ETH0, ETH0_V6] and {action.to for action in actions} == {None}
-    assert [record.type for record in responses_in(actions)[0].records] == [PTR, SRV, A, TXT]
+    assert [record.type for record in responses_in(actions)[0].records] == [PTR, SRV, A]
 
 
 def test_after_a_change_of_address_the_old_records_are_withdrawn_and_the_new_ones_announced():
@@ -322,7 +322,7 @@ def test_a_node_does_not_discover_itself():
     for second in range(10):
         for action in of_type(host.run(float(second)), SendResponse | SendQuery):
             host.receive(action.data, (OWN[0], 5353 if isinstance(action, SendResponse) else 40000))
-    host.receive(host.machine.service.announcement()[:-1] + b"!", (OWN[0], 5353))  # as another program has it
+    host.receive(packet(*host.machine.service.records), (OWN[0], 5353))  # as another program has it
     assert host.found == []
     assert len(of_type([action for _, action in host.done], SendResponse)) == 3, "nor answer itself"
 
@@ -521,3 +521,30 @@ def test_the_pause_between_queries_differs_from_node_to_node():
         host.run(1.5)
     one, other = (second - first for first, second in (host.when(SendQuery) for host in hosts))
     assert one != pytest.approx(other)
+
+
+def test_a_node_that_is_alone_sends_every_query_from_the_mdns_port_too():
+    queries = of_type(Host().run(300.0), SendQuery)
+    assert len(queries) > 8 and all(query.shared for query in queries)
+
+
+def test_a_query_from_the_mdns_port_serves_all_members_on_its_link_for_a_while():
+    host = Host(ETH0, ETH1)
+    host.members = 50, 0
+    host.receive(encode(Packet(questions=[Question(host.machine.service.name, PTR)])))
+    pause_s = 50 * SHARED_QUERY_PAUSE_S
+    assert [query.link for query in of_type(host.run(pause_s - 1), SendQuery) if query.shared] == [ETH1]
+    assert [query.link for query in of_type(host.run(2 * pause_s), SendQuery) if query.shared] == [ETH0, ETH1]
+    requested = []
+    host.machine.query_now(host.now, requested)
+    assert [query.shared for query in requested] == [True, True]
+
+
+def test_the_text_record_is_multicast_only_on_request():
+    host = Host()
+    host.run(10.0)
+    service = host.machine.service
+    for question, types in ((Question(service.name, PTR), [PTR, SRV, A]), (Question(service.instance, TXT), [TXT])):
+        host.receive(encode(Packet(questions=[question])))
+        (response,) = responses_in(host.run(host.now + 2))
+        assert [record.type for record in response.records] == types

@@ -98,4 +98,7 @@ def test_screen_with_one_line_for_each_node_on_a_narrow_terminal(transcript, fou
 
 def test_no_result_names_each_interface_once(ctl, found):
     found.update(Seen=[], Links=[{**LINKS[0], "Interface": "wlan0"}, *LINKS])
-    assert ctl("discover")[2] == "gossipctl: no node of cluster 'app' found on eth0, wlan0\n"
+    assert (
+        ctl("discover")[2]
+        == "gossipctl: no node of cluster 'app' found on eth0, wlan0; firewalls must admit UDP port 5353\n"
+    )

@@ -210,6 +210,7 @@ def addresses(monkeypatch):
         monkeypatch.setattr(interfaces, "ipv4_addresses", lambda: [entry for entry in found if "." in entry[1]])
         monkeypatch.setattr(interfaces, "ipv6_addresses", lambda: [entry for entry in found if ":" in entry[1]])
         monkeypatch.setattr(interfaces.socket, "if_nametoindex", lambda name: 1)
+        monkeypatch.setattr(interfaces, "primary_name", lambda name: name)
 
     return has
 
@@ -287,6 +288,7 @@ class Machine:
         self.binds: list[tuple[str, int]] = []
         fake_interfaces(monkeypatch, lambda: self.addresses)
         monkeypatch.setattr(interfaces.socket, "if_nametoindex", lambda name: 1)
+        monkeypatch.setattr(interfaces, "primary_name", lambda name: name)
         port = SimpleNamespace(address=(bound, 7946))
         self.engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0, has_address=False)
 

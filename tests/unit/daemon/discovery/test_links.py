@@ -155,3 +155,12 @@ def test_the_sockets_of_an_ipv6_link_are_scoped_to_its_interface(monkeypatch):
         (level, socket.IPV6_UNICAST_HOPS): 255,
         (level, socket.IPV6_JOIN_GROUP): ip_interface("ff02::fb").packed + struct.pack("@I", 7),
     }
+
+
+def test_the_unicast_socket_lets_another_responder_start_and_then_yields_to_it(mdns_port):
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as avahi:
+        avahi.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        with open_group_socket(loopback()), links.open_unicast_socket(loopback()):
+            avahi.bind(("127.0.0.1", mdns_port))
+        with pytest.raises(OSError, match="in use"):
+            links.open_unicast_socket(loopback())

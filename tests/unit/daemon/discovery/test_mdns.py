@@ -227,10 +227,14 @@ class FakeSocket(socket.socket):
 
 @asynccontextmanager
 async def a_driver(monkeypatch):
-    """Run discovery for n1 on ETH0. `groups` and `queriers` are the sockets that it has opened."""
-    bench = SimpleNamespace(links=[ETH0], groups=[], queriers=[], daemon=Daemon(MemoryNetwork(), 1, ()))
+    """Run discovery for n1 on ETH0. `groups`, `queriers` and `unicast` are the sockets that it has opened."""
+    bench = SimpleNamespace(links=[ETH0], groups=[], queriers=[], unicast=[], daemon=Daemon(MemoryNetwork(), 1, ()))
     monkeypatch.setattr(discovery, "find_links", lambda *names, **options: bench.links)
-    for name, opened in (("open_group_socket", bench.groups), ("open_query_socket", bench.queriers)):
+    for name, opened in (
+        ("open_group_socket", bench.groups),
+        ("open_query_socket", bench.queriers),
+        ("open_unicast_socket", bench.unicast),
+    ):
         monkeypatch.setattr(discovery, name, lambda bound, opened=opened: opened.append(FakeSocket()) or opened[-1])
     async with open_tasks(bench.daemon.engine.guard) as tasks:
         tasks.start(bench.daemon.run)
@@ -250,7 +254,8 @@ async def a_driver(monkeypatch):
 async def test_a_node_announces_itself_queries_responds_and_withdraws(monkeypatch, caplog):
     async with a_driver(monkeypatch) as bench:
         (group,), (querier,) = bench.groups, bench.queriers
-        ((announcement, to),), ((query, query_to),) = group.sent, querier.sent
+        ((announcement, to), shared), ((query, query_to),) = group.sent, querier.sent
+        assert shared == (query, GROUP)
         assert (announcement.response, query.response, to, query_to) == (True, False, GROUP, GROUP)
         await group.deliver(encode(replace(query, id=7)), ("127.0.0.2", 40000))
         assert ("127.0.0.2", 40000) in [to for _, to in group.sent]
@@ -328,3 +333,13 @@ async def test_discovery_fails_only_if_no_link_works_and_a_lost_link_leaves_the_
         del bench.links[0]
         await trio.sleep(discovery.SCAN_PAUSE_MAX_S)
         assert [sock.fileno() >= 0 for sock in bench.groups] == [False, True]
+
+
+@in_virtual_time
+async def test_unicast_responses_to_the_mdns_port_are_received_only_just_after_a_query(monkeypatch):
+    async with a_driver(monkeypatch) as bench:
+        (sock,) = bench.unicast
+        await sock.deliver(ServiceRecords("app", "bea", ("127.0.0.2", 7950)).announcement(), ("127.0.0.2", 5353))
+        assert [peer["Name"] for peer in bench.driver.report(False)["Seen"]] == ["bea"]
+        await trio.sleep(discovery.UNICAST_WAIT_S)
+        assert sock.fileno() < 0

@@ -71,7 +71,8 @@ def test_only_loopback_and_link_local_addresses_are_confined_to_the_machine_or_i
 def test_an_alias_belongs_to_its_interface_and_an_interface_that_is_down_has_no_addresses(monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(interfaces, "ipv4_addresses", lambda: [("lo:1", "127.0.0.5")])
-        patch.setattr(fcntl, "ioctl", lambda sock, request, ifreq: bytes(20) + bytes([255, 255, 0, 0]))
+        answers = {0x8915: "127.0.0.5", 0x891B: "255.255.0.0"}  # SIOCGIFADDR, SIOCGIFNETMASK
+        patch.setattr(fcntl, "ioctl", lambda sock, request, ifreq: bytes(20) + socket.inet_aton(answers[request]))
         assert list(interfaces.ipv4_addresses_with_networks()) == [("lo", IPv4Interface("127.0.0.5/16"))]
     monkeypatch.setattr(interfaces, "_read_flags", lambda sock, ifreq: interfaces.IFF_LOOPBACK | interfaces.IFF_RUNNING)
     assert interfaces.ipv4_addresses() == []
@@ -118,3 +119,13 @@ def test_an_interface_whose_name_is_not_text_does_not_hide_the_default_route(mon
     (tmp_path / "route").write_bytes(ROUTE_HEADER.encode() + rows)
     monkeypatch.setattr(interfaces, "_PROC_ROUTE", str(tmp_path / "route"))
     assert interfaces.default_route_interface() == "eth0"
+
+
+@pytest.mark.parametrize(
+    ("others", "prefix"), [(interfaces.NETWORK_ROUTES_MAX - 1, 24), (interfaces.NETWORK_ROUTES_MAX, 32)]
+)
+def test_the_network_of_a_labelled_address_is_a_direct_route_among_the_first(monkeypatch, tmp_path, others, prefix):
+    through_gateway = "eth0 0000000A 0100000A 0003 0 0 0 80FFFFFF 0 0 0\n"
+    (tmp_path / "route").write_text(ROUTE_HEADER + through_gateway * others + "eth0 0000000A 0 1 0 0 0 00FFFFFF\n")
+    monkeypatch.setattr(interfaces, "_PROC_ROUTE", str(tmp_path / "route"))
+    assert [interfaces._routed_prefix_length(name, "10.0.0.5") for name in ("eth0", "eth1")] == [prefix, 32]
