@@ -27,18 +27,21 @@ _DECIMALS = 9  # durations are rounded to nanoseconds, so that 1001ms is exactly
 def parse_duration(text: str, *, require_unit: bool = False) -> float | None:
     """Return the duration in seconds, or None if it is malformed, negative or infinite.
 
-    A last number without a unit counts as seconds, as in "90" or "1m30". With `require_unit`, only "0" may lack one.
+    A last number without a unit counts as seconds, as in "90" or "1m30", but "1h30" is malformed. With `require_unit`,
+    only "0" may lack a unit.
     """
     rest = text.strip()
     if rest == "0":
         return 0.0
     rest = rest.removeprefix("+")
     total_s = 0.0
+    unit = ""
     while True:
         number, rest = _split_number(rest)
+        implies_seconds = not unit or _UNITS_S[unit] == _UNITS_S["m"] or not number.strip("0")
         unit, rest = _split_start(rest.lstrip(), _UNIT_LETTERS)
         rest = rest.lstrip()
-        if not unit and not rest and not require_unit:
+        if not unit and not rest and implies_seconds and not require_unit:
             unit = "s"
         try:
             total_s += float(number) * _UNITS_S[unit]
@@ -46,6 +49,15 @@ def parse_duration(text: str, *, require_unit: bool = False) -> float | None:
             return None
         if not rest:
             return round(total_s, _DECIMALS) if total_s < float("inf") else None
+
+
+def continues_duration(value: str, word: str) -> bool:
+    """Return True if `word` reads as the rest of the duration `value`, as in "2" "min" or "1h" "30m"."""
+    word = word.lower().removesuffix(".").replace("milli", "m")
+    if value[-1:].isdigit():
+        return word[:1].isalpha() and parse_duration(f"1 {word}") is not None
+    last_unit = value[len(value.rstrip(_UNIT_LETTERS)) :]
+    return 0 < (parse_duration(word, require_unit=True) or 0) < _UNITS_S.get(last_unit, 0)
 
 
 def _split_number(text: str) -> tuple[str, str]:

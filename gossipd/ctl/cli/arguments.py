@@ -223,15 +223,21 @@ def parse(argv: list[str], on_warning: Callable[[str, str], None] | None = None)
     known = options_of(None)
     rest = iter(argv)
     literal: list[str] = []
+    option: Option | None = None
+    after_options: list[tuple[Option, str]] = []  # each argument that directly follows an option
     for word in rest:
+        previous_option = option
+        option = None
         if word == "--":
             literal += rest
         elif word.startswith("-") and word != "-":
-            _parse_option(word, rest, known, arguments)
+            option = _parse_option(word, rest, known, arguments)
         elif arguments.command is None and not arguments.words and word in COMMANDS:
             arguments.command = COMMANDS[word]
             known = options_of(arguments.command)
         elif arguments.name == "exec" and word != "-" and not arguments.flag("help"):
+            if previous_option:
+                _reject_split_value(previous_option, word, arguments)
             # In `exec reboot --node web1` or `exec df -h`, the option could belong to either program.
             raise UsageError(
                 f"exec: unexpected argument {word!a}; write -- before the command, and gossipctl's own options "
@@ -240,15 +246,35 @@ def parse(argv: list[str], on_warning: Callable[[str, str], None] | None = None)
             )
         else:
             arguments.words.append(word)
+            if previous_option:
+                after_options.append((previous_option, word))
     words_before_separator = arguments.words
     arguments.words = words_before_separator + literal
     if not arguments.flag("help") and not arguments.flag("version"):
         _reject_mangled([*words_before_separator, *arguments.texts("node"), *arguments.texts("tag")], known, arguments)
+        if arguments.command is None or len(arguments.words) > arguments.command.min_arguments:
+            for option, word in after_options:
+                _reject_split_value(option, word, arguments)
         _validate_argument_count(arguments)
         for key in ("name", "status"):
             if not _is_plain(arguments.text(key)):
                 arguments.validate_filter(f"--{key}", "", arguments.text(key))
     return arguments
+
+
+def _reject_split_value(option: Option, word: str, arguments: Arguments) -> None:
+    """Raise UsageError if the argument `word` looks like the rest of the value before it, as in `--pause 2 min`."""
+    if option.metavar in ("DURATION", "TIME"):
+        from gossipd.model.durations import continues_duration
+
+        is_split = continues_duration(arguments.text(option.key), word)
+    else:
+        is_split = option.metavar == "N" and word in ("%", "percent")
+    if is_split:
+        raise UsageError(
+            f"option {option.names[-1]}: {word!r} looks like the rest of {arguments.text(option.key)!r}: write the "
+            "value without a space. To pass it as text, write -- before it"
+        )
 
 
 def _reject_mangled(words: list[str], known: dict[str, Option], arguments: Arguments) -> None:
@@ -273,8 +299,8 @@ def options_of(command: Command | None) -> dict[str, Option]:
     return {name: option for option in options for name in option.names}
 
 
-def _parse_option(word: str, rest: Iterator[str], known: dict[str, Option], arguments: Arguments) -> None:
-    """Store the option `word` in `arguments`, taking its value from `rest` if necessary. Raises UsageError."""
+def _parse_option(word: str, rest: Iterator[str], known: dict[str, Option], arguments: Arguments) -> Option:
+    """Store the option `word` in `arguments` and return it. Its value may be taken from `rest`. Raises UsageError."""
     name, equals, value = word.partition("=")
     if not word.startswith("--"):
         name = word[:2]
@@ -291,7 +317,7 @@ def _parse_option(word: str, rest: Iterator[str], known: dict[str, Option], argu
         arguments.values[option.key] = True
         if option.key == "json":
             arguments.values["output"] = known["--output"].json_choice
-        return
+        return option
     if not equals:
         given = next(rest, None)
         # If another option follows, the value was probably an empty, unquoted shell variable.
@@ -305,6 +331,7 @@ def _parse_option(word: str, rest: Iterator[str], known: dict[str, Option], argu
     if option.kind == SINGLE and arguments.text(option.key) not in ("", value):
         raise UsageError(f"option {name} is given twice, but takes only one value")
     arguments.values[option.key] = [*arguments.texts(option.key), value] if option.kind == LIST else value
+    return option
 
 
 def _validate_argument_count(arguments: Arguments) -> None:

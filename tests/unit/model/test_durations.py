@@ -59,3 +59,8 @@ def test_anything_else_is_not_a_duration(text):
 @pytest.mark.parametrize("text", ["0", "+1.5s", "1h2m3s4ms5us6ns", "1µs", ".25h", "3.m", "0.1s0.2s"])
 def test_a_duration_of_the_settings_means_the_same(text):
     assert parse_duration(text) == read_duration(text)
+
+
+def test_a_last_number_without_a_unit_may_follow_only_minutes():
+    assert {parse_duration(text) for text in ("1h30", "1 hour 30", "2d12", "1s500", "1w2")} == {None}
+    assert [parse_duration(text) for text in ("1h30m15", "2min 5", "1h00")] == [5415, 125, 3600]

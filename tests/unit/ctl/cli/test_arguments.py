@@ -163,3 +163,31 @@ def test_a_warning_is_reported_once_with_its_command_apart():
         arguments.warn("write:", command)
     assert reported == [("warning: write:", "a b"), ("warning: write:", "c")]
     assert arguments.warnings == ["write: a b", "write: c"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(f"query deploy --batch 1 --pause {value}" for value in ("2 min", "1.5 Hours", "1m 30s", "1h30 m", "2 min.")),
+        *("query --timeout=500 milliseconds deploy", "query deploy --batch 25 %", "drain --wait 2 m"),
+        *("--timeout 5 s members", "exec --timeout 2 min -- true", "forget --failed-for 1d 12h"),
+    ],
+)
+def test_a_value_that_a_space_has_split_is_refused(line):
+    with pytest.raises(UsageError, match="without a space"):
+        parse(line.split())
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "--timeout 2 w",
+        "a --timeout 2 -- min",
+        "a --timeout 2s min",
+        "a --timeout 5s 10s",
+        "a --timeout 1m 42",
+        "a --timeout 2 v2",
+    ],
+)
+def test_any_other_word_after_a_duration_is_an_argument(line):
+    assert parse(["query", *line.split()]).words[-1] == line.split()[-1]
