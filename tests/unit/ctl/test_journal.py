@@ -17,6 +17,7 @@ from gossipd.ctl.journal import (
     read_events,
     with_date,
 )
+from gossipd.ctl.main import main
 
 MORNING = datetime(2023, 11, 14, 9, 8, 7).timestamp()
 
@@ -102,3 +103,15 @@ def test_a_relative_time_gets_its_date_even_if_that_is_eight_years_ago(typed, da
 )
 def test_only_a_time_that_has_not_come_yet_gets_a_warning(since, warns):
     assert bool(future_warning(since, MORNING)) == warns
+
+
+def test_journalctl_does_not_get_the_users_wish_for_colors(machine, monkeypatch):
+    monkeypatch.setenv("SYSTEMD_COLORS", "1")
+    machine.journal({"__REALTIME_TIMESTAMP": "1000000"}, then='[ "$SYSTEMD_COLORS" = 0 ] || echo colors')
+    assert [*read_events()] == [(1.0, {})]
+
+
+def test_output_that_is_not_json_is_reported(machine, capsys, tmp_path):
+    machine.install("journalctl", "nonsense")
+    assert main(["--rpc-socket", str(tmp_path), "events", "--since", "1h"]) == 1
+    assert "journalctl is not JSON" in capsys.readouterr().err

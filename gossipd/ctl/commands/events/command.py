@@ -193,6 +193,8 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
             count += 1
     except FileNotFoundError:
         raise ClientError("option --since needs journalctl, which is not installed") from None
+    except journal.UnreadableJournal:
+        raise
     except ValueError:
         return Exit.ERROR  # journalctl has printed its own error message
     finally:

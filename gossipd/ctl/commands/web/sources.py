@@ -13,6 +13,7 @@ from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect, is_local_daemon
 from gossipd.ctl.journal import (
     NO_ACCESS,
+    UnreadableJournal,
     daemon_match,
     lacks_journal_access,
     member_names,
@@ -80,6 +81,9 @@ def read_changes(arguments: Arguments, silent: bool = False) -> list[Change]:
             for moment, fields in read_events(*options, daemon_match(arguments), silent=silent)
         ]
         return newest_first[::-1]
+    except UnreadableJournal:
+        if since and not silent:
+            raise
     except ValueError:
         if since and not silent:
             raise ClientError(f"option --since: journalctl does not accept {since!r}") from None

@@ -111,7 +111,11 @@ def test_journalctl_prints_its_own_error_unless_it_is_silenced(machine, capfd, s
 )
 def test_who_lacks_access_to_the_daemons_journal(machine, monkeypatch, user, entries, lacks):
     machine.journal(*entries)
-    monkeypatch.setattr(journal, "os", SimpleNamespace(getuid=lambda: user, stat=lambda _: SimpleNamespace(st_uid=77)))
+    monkeypatch.setattr(
+        journal,
+        "os",
+        SimpleNamespace(environ=journal.os.environ, getuid=lambda: user, stat=lambda _: SimpleNamespace(st_uid=77)),
+    )
     assert journal.lacks_journal_access(parse(["events", "--rpc-socket=./rpc.sock"])) is lacks
     assert all("--system" in call for call in machine.calls("journalctl"))
 
