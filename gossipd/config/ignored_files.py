@@ -1,0 +1,80 @@
+"""Finds the files in a settings directory that seem to be meant as settings, but are not read.
+
+The directory also holds scripts, templates, keys and backups, which must cause no warning.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import tomllib
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from glob import escape, glob
+
+from gossipd.config.schema import HANDLER, SERVICE, SETTINGS
+from gossipd.config.serf_json import SerfFile
+from gossipd.config.source import ConfigSource, printable_name, read_json, read_text
+from gossipd.errors import ConfigError
+
+FILES_MAX = 256
+"""This many unread files of a directory are examined."""
+_SETTINGS_NAME = re.compile(r"\.(toml|tml|conf|config|cfg|ini|json|hcl|ya?ml)(\.txt)?\s*$", re.IGNORECASE)
+_SET_ASIDE = re.compile(
+    r"[~#]$|\.(dpkg-\w+|ucf-\w+|rpm\w+|pac(new|save|orig)|apk-new)$"
+    r"|[._-](ba?k|backup|old|orig|rej|saved?|sw[a-p]|te?mp|new|dist|disabled?|off|example|sample|j2|in)[\d._-]*$"
+    r"|\.(toml|json)[._-]\d[\d._:T-]*$",
+    re.IGNORECASE,
+)
+"""Matches the names that editors, package managers and administrators give to copies that are not meant to be read."""
+
+
+def ignored_file_notices(directory: str, sources: Sequence[ConfigSource]) -> Iterator[str]:
+    """Yield a warning for each such file in `directory` or in a subdirectory such as conf.d.
+
+    `sources` are all settings that were read. A file that they mention has another purpose.
+    """
+    read = {os.path.realpath(source.path) for source in sources if source.path}
+    mentions = repr([(source.values, source.handler_specs) for source in sources])
+    paths = [path for pattern in ("*", "*.d/*") for path in sorted(glob(os.path.join(escape(directory), pattern)))]
+    unread = [path for path in paths if not _SET_ASIDE.search(path) and os.path.realpath(path) not in read]
+    for path in filter(os.path.isfile, unread[:FILES_MAX]):
+        if _is_mentioned(path, directory, mentions):
+            continue
+        if _has_serf_settings(path):
+            is_displaced = path.endswith(".json") and not os.path.dirname(os.path.relpath(path, directory))
+            reason = "the directory has *.toml files" if is_displaced else f"it is not a *.toml file in {directory}"
+            command = printable_name(f"gossipctl migrate {shlex.quote(path)}")
+            yield f"{printable_name(path)}: ignored because {reason}. To convert it, run: {command}"
+        elif _has_toml_settings(path) or (_SETTINGS_NAME.search(path) and not _has_keys_or_tags(path)):
+            yield f"{printable_name(path)}: ignored because it is not a *.toml file in {directory}; see gossipd.toml(5)"
+
+
+def _is_mentioned(path: str, directory: str, mentions: str) -> bool:
+    """Return True if the text `mentions` has the path, or at least its part from the directory's own name on."""
+    end = os.path.relpath(path, os.path.dirname(os.path.abspath(directory)))
+    names = (end, f"'{os.path.normpath(path)}")  # The second is for a setting that is relative, like the directory.
+    return any(re.search(rf"{re.escape(name)}(?![\w.-])", mentions) for name in names)
+
+
+def _has_serf_settings(path: str) -> bool:
+    with suppress(ConfigError):
+        return bool(SerfFile(path, read_text(path)).values)
+    return False
+
+
+def _has_toml_settings(path: str) -> bool:
+    with suppress(ConfigError, ValueError, RecursionError):
+        content = tomllib.loads(read_text(path))
+        return any(isinstance(content.get(name), dict | list) for name in (*SETTINGS, HANDLER, SERVICE))
+    return False
+
+
+def _has_keys_or_tags(path: str) -> bool:
+    """Return True if the file is a JSON list or object that holds only strings."""
+    with suppress(ConfigError):
+        content = read_json(path)
+        values = [*content.values()] if isinstance(content, dict) else content
+        return isinstance(values, list) and all(isinstance(value, str) for value in values)
+    return False
