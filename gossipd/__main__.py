@@ -15,6 +15,9 @@ def main() -> int:
         from gossipd.serfcli.main import run
 
         run()
+    from gossipd.utf8_mode import enter_utf8_mode
+
+    enter_utf8_mode()
     import signal  # imported here because it is slow to load and the `serf` command does not need it
 
     # These handlers apply until the daemon installs its own. Loading it takes a while, so they are set first.

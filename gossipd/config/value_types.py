@@ -19,6 +19,7 @@ from gossipd.config.source import did_you_mean, printable_name
 from gossipd.core.addresses import ANY_IP6, parse_address
 from gossipd.core.event_filters import KINDS, EventFilter, parse_filter
 from gossipd.errors import CommandError
+from gossipd.utf8_mode import typed_text
 
 INTERFACE_BYTES_MAX = 15
 """The longest name of a network interface (IFNAMSIZ in linux/if.h, minus the terminating NUL)."""
@@ -68,7 +69,9 @@ class Text(ValueType):
         self._pattern = pattern
 
     def read(self, value: object) -> str:
-        """Return the string unchanged, or raise ValueError if it is invalid."""
+        """Return the string, or raise ValueError if it is invalid."""
+        if self._bytes_max and isinstance(value, str):  # It has to be UTF-8, whereas a script keeps its bytes.
+            value = typed_text(value)
         if (
             not isinstance(value, str)
             or "\0" in value
@@ -376,7 +379,7 @@ class Tags(ValueType):
         for key, tag_value in value.items():
             if not isinstance(tag_value, str):
                 raise ValueError(self.expected + non_string_suffix(key, tag_value))
-        return dict(value)
+        return {typed_text(key): typed_text(text) for key, text in value.items()}
 
 
 def split_comma_separated_tags(key: str, value: str) -> dict[str, str]:

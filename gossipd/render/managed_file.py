@@ -17,10 +17,10 @@ from contextlib import contextmanager, suppress
 from errno import EACCES, EBUSY, EPERM, EROFS
 from fcntl import LOCK_EX, LOCK_NB, flock
 from hashlib import sha256
-from io import FileIO
 from shlex import quote
 
 from gossipd.client.blocking import ClientError
+from gossipd.in_place import overwrite
 from gossipd.render.permissions import FilePermissions
 
 STDERR_FD = 2
@@ -255,22 +255,8 @@ def _replace(path: str, source: str, warn: Callable[[str], None]) -> None:
         )
     else:
         raise Rejected(f"this user may not write to it, and cannot give a new file {lost_permissions}")
-    with open(path, "r+b", buffering=0) as file:
-        before = file.read()
-        try:
-            _overwrite(file, read_if_exists(source) or b"")
-        except OSError:
-            _overwrite(file, before)  # even a full disk has room for the previous content
-            raise
+    overwrite(path, read_if_exists(source) or b"")
     _remove_if_exists(source)
-
-
-def _overwrite(file: FileIO, text: bytes) -> None:
-    """Overwrite the whole content of an open, unbuffered file with `text`."""
-    file.seek(0)
-    while text:
-        text = text[file.write(text) :]
-    file.truncate()
 
 
 def _remove_if_exists(path: str) -> None:

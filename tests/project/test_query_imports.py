@@ -14,6 +14,7 @@ from tests.support.paths import ROOT
 QUERY = "gossipd.ctl.commands.query"
 # These modules and functions import something, but only before the query is sent, or not for queries at all.
 NEVER_AFTERWARDS = (
+    "gossipd.ctl.main:main",
     "gossipd.ctl.main:_dispatch",
     "gossipd.ctl.cli.arguments:",
     f"{QUERY}.preload:",

@@ -14,9 +14,11 @@ import select
 import socket
 import sys
 import time
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 
 LINE_BYTES_MAX = 4096
 """The length at which a line is truncated. This is PIPE_BUF: a pipe that polls as writable accepts this much."""
@@ -45,10 +47,12 @@ _SERF_LEVELS = {
 # On a terminal, warnings are yellow and errors are red.
 _COLOURS = {logging.WARNING: "\x1b[33m", logging.ERROR: "\x1b[31m", logging.CRITICAL: "\x1b[31m"}
 _RESET_COLOUR = "\x1b[0m"
-_TRUNCATED_LINE_END = b" ...\n"
+_ELLIPSIS = " ..."
 
 FormatRecord = Callable[[logging.LogRecord], str]
 """A function that returns the text to write for a record, without a final newline."""
+FormatNotice = Callable[[str], str]
+"""A function that does the same for a message from the handler itself."""
 LineListener = Callable[[int, str], None]
 """A function that receives the level and the text of a log line."""
 
@@ -62,14 +66,19 @@ def set_up(level: str, style: str, program: str = "gossipd") -> LogRing:
     is_journal = stderr_is_journal()
     if style == "auto":
         style = "journal" if is_journal else "text"
-    formats = {"text": text_line, "journal": journal_lines, "json": json_line}
+    formats: dict[str, FormatRecord] = {"text": text_line, "journal": journal_lines, "json": json_line}
+    format_notice: FormatNotice = json_notice if style == "json" else str
     if is_journal:
         # Every format uses the journal's socket, because gossipctl needs the fields and the priority. If the socket
         # cannot be opened, the lines still reach the journal through stderr, but without fields.
         with suppress(OSError):
-            format_record = journal_message if style == "journal" else formats[style]
-            return install(JournalHandler(JOURNAL_SOCKET, program, format_record), LEVELS[level])
-    return install(StderrHandler(sys.stderr.fileno(), formats[style]), LEVELS[level])
+            entries: dict[str, FormatRecord] = {
+                "text": text_line,
+                "journal": journal_message,
+                "json": partial(json_line, bytes_max=MESSAGE_BYTES_MAX),
+            }
+            return install(JournalHandler(JOURNAL_SOCKET, program, entries[style], format_notice), LEVELS[level])
+    return install(StderrHandler(sys.stderr.fileno(), formats[style], format_notice), LEVELS[level])
 
 
 def install(handler: logging.Handler, level: int) -> LogRing:
@@ -112,7 +121,12 @@ def text_line(record: logging.LogRecord) -> str:
     is_terminal = sys.stderr.isatty()
     stamp = time.strftime("%H:%M:%S" if is_terminal else "%Y-%m-%dT%H:%M:%S", time.localtime(record.created))
     line = f"{stamp}.{int(record.msecs):03} {record.levelname.lower():7} {short_name(record)}: {text_of(record)}"
-    if is_terminal and record.levelno in _COLOURS:
+    if (
+        is_terminal
+        and record.levelno in _COLOURS
+        and not os.environ.get("NO_COLOR")
+        and os.environ.get("TERM") != "dumb"
+    ):
         return f"{_COLOURS[record.levelno]}{line}{_RESET_COLOUR}"
     return line
 
@@ -131,16 +145,26 @@ def journal_lines(record: logging.LogRecord) -> str:
     return "\n".join(f"<{priority}>{line}" for line in journal_message(record).split("\n"))
 
 
-def json_line(record: logging.LogRecord) -> str:
-    """Format a record as a JSON object with the keys time (in Unix seconds), level, logger and text."""
-    return json.dumps(
-        {
-            "time": round(record.created, 3),
-            "level": record.levelname.lower(),
-            "logger": record.name,
-            "text": text_of(record),
-        }
-    )
+def json_line(record: logging.LogRecord, bytes_max: int = LINE_BYTES_MAX - 1) -> str:
+    """Format a record as a JSON object with the keys time (in Unix seconds), level, logger and text.
+
+    The text is shortened so that the object fits into `bytes_max`.
+    """
+    fields = {"time": round(record.created, 3), "level": record.levelname.lower(), "logger": record.name}
+    text = text_of(record)
+
+    def shortened(length: int) -> str:
+        return json.dumps(fields | {"text": text[:length] + _ELLIPSIS})
+
+    line = json.dumps(fields | {"text": text})
+    if len(line) <= bytes_max:
+        return line
+    return shortened(bisect_right(range(bytes_max), bytes_max, key=lambda length: len(shortened(length))) - 1)
+
+
+def json_notice(text: str) -> str:
+    """Format a message about the log itself as a warning in JSON."""
+    return json_line(logging.LogRecord("gossipd.log", logging.WARNING, "", 0, text, None, None))
 
 
 def serf_line(record: logging.LogRecord) -> str:
@@ -170,11 +194,17 @@ def escape_unprintable(text: str) -> str:
     return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
 
 
+def _cut(text: bytes, length: int) -> bytes:
+    """Return the whole characters among the first `length` bytes, followed by an ellipsis."""
+    return (text[:length].decode(errors="ignore") + _ELLIPSIS).encode()
+
+
 class StderrHandler(logging.Handler):
     """Writes log lines to a file descriptor, and drops them instead of blocking if the reader does not keep up."""
 
-    def __init__(self, fd: int, format_record: FormatRecord) -> None:
+    def __init__(self, fd: int, format_record: FormatRecord, format_notice: FormatNotice = str) -> None:
         super().__init__()
+        self._format_notice = format_notice
         self._fd = fd
         self._format_record = format_record
         self._poll = select.poll()
@@ -189,7 +219,9 @@ class StderrHandler(logging.Handler):
     def write_line(self, line: bytes) -> None:
         """Write one or more complete lines, truncated to LINE_BYTES_MAX in total."""
         if len(line) > LINE_BYTES_MAX:
-            line = line[: LINE_BYTES_MAX - len(_TRUNCATED_LINE_END)] + _TRUNCATED_LINE_END
+            reset = f"{_RESET_COLOUR}\n".encode()
+            end = reset if line.endswith(reset) else b"\n"
+            line = _cut(line, LINE_BYTES_MAX - len(_ELLIPSIS) - len(end)) + end
         self.write(line)
 
     def write(self, data: bytes) -> None:
@@ -198,7 +230,8 @@ class StderrHandler(logging.Handler):
             self.dropped += 1
             return
         if self.dropped:
-            notice = self._encode_notice(f"({self.dropped} lines dropped: the log was not read)")
+            text = f"({self.dropped} lines dropped: the log was not read)"
+            notice = self._encode_notice(self._format_notice(text))
             self.dropped = 0
             self._write_now(notice)
         self._write_now(data)
@@ -224,14 +257,16 @@ class StderrHandler(logging.Handler):
 class JournalHandler(StderrHandler):
     """Sends each record to journald as one datagram, with its priority and fields. It never blocks for long."""
 
-    def __init__(self, path: str, program: str, format_record: FormatRecord = journal_message) -> None:
+    def __init__(
+        self, path: str, program: str, format_record: FormatRecord = journal_message, format_notice: FormatNotice = str
+    ) -> None:
         """Connect to journald's socket at `path`. `program` is the identifier in the journal. Raises OSError."""
         self._path = path
         self._program = program
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._socket.setblocking(False)  # Other processes may fill journald's queue between our poll and our send.
         self._socket.connect(path)
-        super().__init__(self._socket.fileno(), format_record)
+        super().__init__(self._socket.fileno(), format_record, format_notice)
 
     def emit(self, record: logging.LogRecord) -> None:
         """Send the record as one journal entry, including the fields that `journal_fields` attached to it."""
@@ -260,7 +295,7 @@ def journal_entry(program: str, text: str, level: int, fields: Iterable[tuple[st
     """Encode a datagram in journald's native protocol. `fields` has (name, value) pairs, and a name may repeat."""
     message = text.encode("utf-8", "replace")
     if len(message) > MESSAGE_BYTES_MAX:
-        message = message[:MESSAGE_BYTES_MAX] + b" ..."
+        message = _cut(message, MESSAGE_BYTES_MAX)
     return b"".join(
         (
             _encode_field("MESSAGE", message),

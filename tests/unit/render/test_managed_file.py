@@ -10,6 +10,7 @@ from io import FileIO
 
 import pytest
 
+from gossipd import in_place
 from gossipd.client.blocking import ClientError
 from gossipd.render import managed_file
 from gossipd.render.managed_file import ManagedFile, Rejected, lock_directory, replace_state_file
@@ -235,7 +236,7 @@ def test_a_failure_to_overwrite_in_place_restores_the_previous_text(tmp_path, mo
 
     (tmp_path / "file").write_text("old")
     monkeypatch.setattr(os, "replace", failing_with(errno.EBUSY))
-    monkeypatch.setattr(managed_file, "open", open_file, raising=False)
+    monkeypatch.setattr(in_place, "open", open_file, raising=False)
     with ManagedFile(f"{tmp_path}/file", "", "", warnings.append) as file:
         with pytest.raises(OSError):
             file.update(b"a longer text")

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import stat
 from contextlib import suppress
 from secrets import token_hex
 
+from gossipd.in_place import IRREPLACEABLE
+
 LINKS_MAX = 40  # Linux follows no more symbolic links than this
-# These errors mean that a file cannot be replaced by an equal one: its directory is not writable, it belongs to another
-# user, or it is a mount point, as in a container.
-_IRREPLACEABLE = (errno.EACCES, errno.EPERM, errno.EROFS, errno.EBUSY)
 
 
 def save(path: str, content: bytes) -> None:
@@ -39,7 +37,7 @@ def save(path: str, content: bytes) -> None:
                 _replace(os.path.realpath(path), content, status)
                 return
             except OSError as error:
-                if error.errno not in _IRREPLACEABLE:
+                if error.errno not in IRREPLACEABLE:
                     raise
         existing.write(content)
         if is_regular:

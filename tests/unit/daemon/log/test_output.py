@@ -36,6 +36,12 @@ def a_record(level: int = logging.INFO, text: str = "member failed name=%s", *ar
     return logging.LogRecord("gossipd.gossiper", level, "f.py", 1, text, args or ("bea",) * text.count("%s"), None)
 
 
+@pytest.fixture(autouse=True)
+def colors_are_wanted(monkeypatch):
+    monkeypatch.delenv("NO_COLOR", raising=False)
+    monkeypatch.setenv("TERM", "xterm")
+
+
 class Pipe:
     """A pipe whose reader may be slow."""
 
@@ -445,3 +451,23 @@ def test_listeners_get_the_lines_of_their_own_levels_and_the_most_verbose_one_de
         (logging.DEBUG, logging.WARNING),
         (logging.WARNING, logging.WARNING),
     ]
+
+
+@pytest.mark.parametrize("character", 'a"ü😀\n')
+def test_long_lines_and_the_notice_of_dropped_ones_are_json_too(pipe, character):
+    handler = StderrHandler(pipe.writer, json_line, logs.json_notice)
+    handler.dropped = 2
+    handler.emit(a_record(text=character * 5000))
+    notice, line = pipe.read().splitlines()
+    assert json.loads(notice)["text"].startswith("(2 lines dropped")
+    assert json.loads(line)["text"].endswith(" ...") and LINE_BYTES_MAX - 13 < len(line) < LINE_BYTES_MAX
+
+
+@pytest.mark.parametrize(("no_color", "term", "escapes"), [("", "xterm", 2), ("1", "xterm", 0), ("", "dumb", 0)])
+@pytest.mark.parametrize("text", ["short", "ü" * 5000, "a" + "ü" * 5000], ids=["short", "even", "odd"])
+def test_a_color_is_used_only_if_it_is_wanted_and_always_ends(pipe, monkeypatch, no_color, term, escapes, text):
+    monkeypatch.setattr(sys, "stderr", SimpleNamespace(isatty=lambda: True))
+    monkeypatch.setenv("NO_COLOR", no_color)
+    monkeypatch.setenv("TERM", term)
+    StderrHandler(pipe.writer, text_line).emit(a_record(logging.WARNING, text))
+    assert pipe.read().count("\x1b") == escapes

@@ -58,7 +58,8 @@ def test_an_existing_file_keeps_its_owner(tmp_path):
         assert (status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode)) == (1234, 5678, mode)
 
 
-def test_if_the_owner_cannot_be_kept_nothing_changes(tmp_path, monkeypatch):
+def test_if_the_owner_cannot_be_kept_and_the_file_is_not_writable_nothing_changes(tmp_path, monkeypatch):
+    monkeypatch.setattr(files.os, "access", lambda path, mode: False)
     (tmp_path / "f").write_bytes(b"old")
     monkeypatch.setattr(files.os, "geteuid", lambda: 4321)
     monkeypatch.setattr(files.os, "fchown", raising(PermissionError(1, "Operation not permitted")))
@@ -116,8 +117,8 @@ def test_a_small_file_is_read_up_to_the_limit(tmp_path):
 
 def test_a_trial_replacement_of_an_existing_file_fails_as_a_real_one_would(tmp_path, monkeypatch):
     (tmp_path / "f").write_bytes(b"old")
-    monkeypatch.setattr(files.os, "fchmod", raising(PermissionError(errno.EPERM, "")))
-    with pytest.raises(PermissionError):
+    monkeypatch.setattr(files.os, "fchmod", raising(OSError(errno.EIO, "broken")))
+    with pytest.raises(OSError, match="broken"):
         try_replacing(str(tmp_path / "f"), 0o600)
 
 
@@ -204,10 +205,14 @@ def test_a_file_looks_writable_only_while_its_disk_has_blocks_and_inodes(
     assert a_file(tmp_path).looks_writable() is has_room
 
 
-def test_a_file_does_not_look_writable_in_a_closed_directory_or_after_it_was_replaced(tmp_path, monkeypatch):
+def test_a_file_does_not_look_writable_if_it_and_its_directory_are_closed_or_after_it_was_replaced(
+    tmp_path, monkeypatch
+):
     file = a_file(tmp_path)
     with monkeypatch.context() as patch:
         patch.setattr(files.os, "access", lambda path, mode: (path, mode) != (str(tmp_path), os.W_OK))
+        assert file.looks_writable()
+        patch.setattr(files.os, "access", lambda path, mode: False)
         assert not file.looks_writable()
     replace_file(file.path, b"theirs", 0o600)
     assert not file.looks_writable()
