@@ -55,7 +55,7 @@ def continues_duration(value: str, word: str) -> bool:
     """Return True if `word` reads as the rest of the duration `value`, as in "2" "min" or "1h" "30m"."""
     word = word.lower().removesuffix(".").replace("milli", "m")
     if value[-1:].isdigit():
-        return word[:1].isalpha() and parse_duration(f"1 {word}") is not None
+        return _UNITS_S.get(word, 0) >= _UNITS_S["ms"]  # "us" and "ns" are more likely to be names
     last_unit = value[len(value.rstrip(_UNIT_LETTERS)) :]
     return 0 < (parse_duration(word, require_unit=True) or 0) < _UNITS_S.get(last_unit, 0)
 

@@ -276,12 +276,12 @@ def _interface_with(host: str) -> str:
 
 
 def _routed_prefix_length(interface: str, host: str) -> int:
-    """Return the prefix length of the smallest network with `host` that `interface` reaches directly, or else 32."""
+    """Return the prefix length of the largest network with `host` that `interface` reaches directly, or else 32."""
     address = ip_address(host)
     networks = (
         route.network for route in _read_routes(NETWORK_ROUTES_MAX) if route.interface == interface and route.is_direct
     )
-    return max((network.prefixlen for network in networks if network.prefixlen and address in network), default=32)
+    return min((network.prefixlen for network in networks if network.prefixlen and address in network), default=32)
 
 
 def ipv6_addresses() -> list[InterfaceAddress]:

@@ -23,6 +23,7 @@ def test_files_that_look_like_settings_are_named(tmp_path):
         "shop.json": '{"service": {"name": "shop", "port": 80}}',
         "shop.hcl": 'service {\n name = "shop"\n}',
         "shop.yml": "service: shop",
+        "flat.json": '{"datacenter": "east"}',
         "broken.json": "{",
         "serf.conf": '{"node_name": "a"}',
         "gossipd.toml": '[[handler]]\nrun = "cat /etc/nginx/shop.conf"',
@@ -48,3 +49,16 @@ def test_backups_and_files_with_another_purpose_are_not(tmp_path):
 @pytest.mark.parametrize("count", [FILES_MAX, FILES_MAX + 1])
 def test_the_number_of_examined_files_is_limited(tmp_path, count):
     assert len(named(tmp_path, {f"{number}.conf": "" for number in range(count)})) == FILES_MAX
+
+
+def test_a_tags_file_that_is_named_through_a_link_is_in_use(tmp_path):
+    (tmp_path / "link").symlink_to(tmp_path)
+    settings = f'[node]\ntags_file = "{tmp_path}/link/a.json"'
+    assert named(tmp_path, {"gossipd.toml": settings, "a.json": '{"role": "web"}'}) == set()
+
+
+def test_the_advice_for_a_directory_of_serfs_files_does_not_disable_them(tmp_path):
+    for name in ("a.json", "b.conf"):
+        (tmp_path / name).write_text('{"node_name": "a"}')
+    (notice,) = load([str(tmp_path)]).notices
+    assert f"only from {tmp_path}/*.json" in notice

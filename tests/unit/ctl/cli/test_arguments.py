@@ -186,7 +186,8 @@ def test_a_value_that_a_space_has_split_is_refused(line):
         "a --timeout 2s min",
         "a --timeout 5s 10s",
         "a --timeout 1m 42",
-        "a --timeout 2 v2",
+        "a --timeout 2 m1",
+        "a --timeout 2 us",
     ],
 )
 def test_any_other_word_after_a_duration_is_an_argument(line):

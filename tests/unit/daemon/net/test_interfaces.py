@@ -125,7 +125,7 @@ def test_an_interface_whose_name_is_not_text_does_not_hide_the_default_route(mon
     ("others", "prefix"), [(interfaces.NETWORK_ROUTES_MAX - 1, 24), (interfaces.NETWORK_ROUTES_MAX, 32)]
 )
 def test_the_network_of_a_labelled_address_is_a_direct_route_among_the_first(monkeypatch, tmp_path, others, prefix):
-    through_gateway = "eth0 0000000A 0100000A 0003 0 0 0 80FFFFFF 0 0 0\n"
+    through_gateway = "eth0 0000000A 0100000A 0003 0 0 0 0000FFFF 0 0 0\n"
     (tmp_path / "route").write_text(ROUTE_HEADER + through_gateway * others + "eth0 0000000A 0 1 0 0 0 00FFFFFF\n")
     monkeypatch.setattr(interfaces, "_PROC_ROUTE", str(tmp_path / "route"))
     assert [interfaces._routed_prefix_length(name, "10.0.0.5") for name in ("eth0", "eth1")] == [prefix, 32]

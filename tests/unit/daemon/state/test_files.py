@@ -409,3 +409,22 @@ def test_a_replacement_gets_the_old_user_and_the_old_group_in_that_order(tmp_pat
         patch.setattr(files.os, "fchown", lambda fd, uid, gid: owners.append((uid, gid)))
         replace_file(str(tmp_path / "f"), b"text", 0o600)
     assert owners == [(1234, 5678)]
+
+
+def test_a_forbidden_rename_changes_neither_file(tmp_path, monkeypatch):
+    for name in "ab":
+        (tmp_path / name).write_text(name)
+    monkeypatch.setattr(files.os, "replace", raising(PermissionError(errno.EACCES, "")))
+    with pytest.raises(PermissionError):
+        files.rename_file(f"{tmp_path}/a", f"{tmp_path}/b")
+    assert [(tmp_path / name).read_text() for name in "ab"] == ["a", "b"]
+
+
+@pytest.mark.parametrize(("mode", "warns"), [(0o660, False), (0o664, True)])
+def test_a_secret_file_that_stays_readable_for_all_causes_a_warning(tmp_path, monkeypatch, caplog, mode, warns):
+    (tmp_path / "f").write_text("longer")
+    (tmp_path / "f").chmod(mode)
+    for name in ("replace", "chmod"):
+        monkeypatch.setattr(files.os, name, raising(PermissionError(errno.EPERM, "")))
+    replace_file(f"{tmp_path}/f", b"new", 0o600, keep_mode=False)
+    assert ((tmp_path / "f").read_text(), "all users" in caplog.text) == ("new", warns)
