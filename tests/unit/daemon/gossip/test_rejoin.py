@@ -25,6 +25,14 @@ CUT_OFF = {host: number for number, host in enumerate(ADDRESSES, 1)}  # Each hos
 LINK = Link("eth0", False, (ip_network("127.0.0.0/8"),))
 
 
+@pytest.fixture(autouse=True)
+def another_responder_has_the_mdns_port(monkeypatch):
+    def refuse(bound):
+        raise OSError("in use")
+
+    monkeypatch.setattr("gossipd.daemon.discovery.mdns.open_unicast_socket", refuse)
+
+
 class Lan:
     """Stands in for the mDNS sockets of all daemons. A packet reaches the daemons that `network` connects to its
     sender.
@@ -39,12 +47,17 @@ class Lan:
             settings: Any = SimpleNamespace(config=Config(discovery=DiscoverySection(cluster="app")))
             self.drivers[daemon.address] = driver = MdnsDriver(daemon.engine, settings, nursery)
             sockets: Any = SimpleNamespace(
-                send_query=lambda data: self.send(daemon.address, 40000, data, None),
+                bound=None,
+                send_query=lambda data, shared: self.query(daemon.address, data, shared),
                 send_response=lambda data, to: self.send(daemon.address, 5353, data, to),
             )
             driver._open_links[LINK] = sockets, trio.CancelScope()
             driver.machine.set_links([LINK], trio.current_time())
             await driver.run_timers()
+
+    def query(self, source: Address, data: bytes, shared: bool) -> None:
+        for port in (5353, 40000) if shared else (40000,):
+            self.send(source, port, data, None)
 
     def send(self, source: Address, port: int, data: bytes, to: Address | None) -> None:
         for address, driver in tuple(self.drivers.items()):
