@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from ipaddress import IPv4Interface, IPv6Interface
 
@@ -104,9 +105,7 @@ def open_group_socket(bound: BoundLink) -> socket.socket:
     reach avahi or systemd-resolved. SO_REUSEADDR is enough to share the port. With SO_REUSEPORT, Linux 6.6 and later
     would deliver a multicast packet to an arbitrary one of the sockets, regardless of its link.
     """
-    sock = socket.socket(_socket_family(bound), socket.SOCK_DGRAM)
-    try:
-        sock.setblocking(False)
+    with _new_socket(bound) as sock:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         _set_multicast_interface(sock, bound)
         if bound.link.v6:
@@ -119,22 +118,14 @@ def open_group_socket(bound: BoundLink) -> socket.socket:
             sock.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)  # Receive only on the interface joined below.
             sock.bind((GROUP_V4, MDNS_PORT))
             sock.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, _pack_ip_mreqn(GROUP_V4, bound))
-    except BaseException:
-        sock.close()
-        raise
     return sock
 
 
 def open_query_socket(bound: BoundLink) -> socket.socket:
     """Open the socket that multicasts queries on the link and receives the unicast responses. Raises OSError."""
-    sock = socket.socket(_socket_family(bound), socket.SOCK_DGRAM)
-    try:
-        sock.setblocking(False)
+    with _new_socket(bound) as sock:
         _set_multicast_interface(sock, bound)
         sock.bind(_own_address(bound, 0))
-    except BaseException:
-        sock.close()
-        raise
     return sock
 
 
@@ -144,14 +135,9 @@ def open_unicast_socket(bound: BoundLink) -> socket.socket:
     SO_REUSEADDR is set only after binding, so the socket takes no packets from a running avahi, and does not prevent
     one from starting. It would take the packets of the latter, and must therefore be closed soon.
     """
-    sock = socket.socket(_socket_family(bound), socket.SOCK_DGRAM)
-    try:
-        sock.setblocking(False)
+    with _new_socket(bound) as sock:
         sock.bind(_own_address(bound, MDNS_PORT))
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    except BaseException:
-        sock.close()
-        raise
     return sock
 
 
@@ -165,9 +151,16 @@ def group_address(bound: BoundLink) -> tuple[str, int] | tuple[str, int, int, in
     return (GROUP_V6, MDNS_PORT, 0, bound.index) if bound.link.v6 else (GROUP_V4, MDNS_PORT)
 
 
-def _socket_family(bound: BoundLink) -> int:
-    """Return AF_INET6 for an IPv6 link, and AF_INET for an IPv4 link."""
-    return socket.AF_INET6 if bound.link.v6 else socket.AF_INET
+@contextmanager
+def _new_socket(bound: BoundLink) -> Iterator[socket.socket]:
+    """Yield a non-blocking UDP socket of the link's family. It stays open, unless the block raises an exception."""
+    sock = socket.socket(socket.AF_INET6 if bound.link.v6 else socket.AF_INET, socket.SOCK_DGRAM)
+    try:
+        sock.setblocking(False)
+        yield sock
+    except BaseException:
+        sock.close()
+        raise
 
 
 def _set_multicast_interface(sock: socket.socket, bound: BoundLink) -> None:

@@ -173,15 +173,15 @@ def interface_flags(interface: str) -> int:
     """Return the IFF_* flags of the named interface, or 0 if they cannot be read, as when it has been removed."""
     try:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-            return _read_flags(sock, struct.pack("16s24x", interface.encode()))
+            return _read_flags(sock, interface)
     except OSError:
         return 0
 
 
-def _read_flags(sock: socket.socket, ifreq: bytes) -> int:
-    """Return the IFF_* flags of the interface that `ifreq` names, or 0 if it has been removed."""
+def _read_flags(sock: socket.socket, interface: str) -> int:
+    """Return the IFF_* flags of the named interface, or 0 if it has been removed."""
     try:
-        result = fcntl.ioctl(sock, _SIOCGIFFLAGS, ifreq)
+        result = fcntl.ioctl(sock, _SIOCGIFFLAGS, struct.pack("16s24x", interface.encode()))
     except OSError:
         return 0
     return int(struct.unpack_from("16xH", result)[0])
@@ -226,8 +226,8 @@ def ipv4_addresses() -> list[InterfaceAddress]:
             ifreq = table[offset : offset + _IFREQ_BYTES].tobytes()
             label = ifreq[_IFREQ_NAME].partition(b"\0")[0].decode(errors="replace")
             host = socket.inet_ntoa(ifreq[_IFREQ_IPV4_ADDRESS])
-            name = label if _read_address(sock, _SIOCGIFADDR, label, host) == host else _interface_with(host)
-            if _read_flags(sock, struct.pack("16s24x", name.encode())) & IFF_UP:
+            name = label if _has_label(sock, label, host) else _interface_with(host)
+            if _read_flags(sock, name) & IFF_UP:
                 addresses.append((name, host))
     return addresses
 
@@ -237,10 +237,15 @@ def ipv4_addresses_with_networks() -> Iterator[tuple[str, IPv4Interface]]:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         for name, host in ipv4_addresses():
             netmask = _read_address(sock, _SIOCGIFNETMASK, name, host)
-            if netmask and _read_address(sock, _SIOCGIFADDR, name, host) == host:
+            if netmask and _has_label(sock, name, host):
                 yield _strip_alias(name), IPv4Interface(f"{host}/{netmask}")
             elif _interface_with(host) == name:  # Otherwise the address has just been removed.
                 yield name, IPv4Interface((host, _routed_prefix_length(name, host)))
+
+
+def _has_label(sock: socket.socket, label: str, host: str) -> bool:
+    """Return True if the ioctls find the address `host` under `label`."""
+    return _read_address(sock, _SIOCGIFADDR, label, host) == host
 
 
 def _read_address(sock: socket.socket, request: int, label: str, host: str) -> str:
