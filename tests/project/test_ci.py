@@ -79,6 +79,14 @@ def test_a_suite_that_fails_without_naming_a_test_is_not_repeated(tmp_path):
     assert lines[-1] == "make test-debian: failed without naming a test, and was not repeated"
 
 
+def test_a_suite_that_runs_out_of_time_is_reported_as_such(tmp_path):
+    (tmp_path / "timeout").write_text('#!/bin/sh\nshift\n"$@" || exit 124\n')
+    (tmp_path / "timeout").chmod(0o755)
+    status, lines, calls = run_ci(tmp_path, {"test-slow.first": summary("FAILED tests/a.py::test_a")})
+    assert (status, calls) == (1, ["check", *SUITES])
+    assert lines[-1] == "make test-slow: stopped after 26 minutes, and was not repeated"
+
+
 def test_a_failed_check_fails_the_run_after_all_suites_have_run(tmp_path):
     status, _, calls = run_ci(tmp_path, {"check.first": "Found 1 error.\n"})
     assert (status, calls) == (1, ["check", *SUITES])
