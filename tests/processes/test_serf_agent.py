@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from gossipd.client.blocking import Client
 from tests.support.processes import reserve_port, wait_until
 from tests.support.transcripts import (
     END_S,
@@ -160,9 +161,18 @@ def play(agent: RunningAgent, steps: str, stage: Stage) -> None:
         if step in ("reload", "break"):
             rewrite(stage, step)
             agent.process.send_signal(signal.SIGHUP)
-            agent.wait_for("Failed to reload" if step == "break" else "EventMemberUpdate")
+            if step == "break":
+                agent.wait_for("Failed to reload")
+            else:
+                wait_for_reload(stage)
         else:
             agent.process.send_signal(getattr(signal, "SIG" + step))
+
+
+def wait_for_reload(stage: Stage) -> None:
+    """Wait for the handler that `rewrite` adds. The log is no guide, because tags change before the other settings."""
+    with Client(stage.rpc, timeout_s=END_S) as client:
+        wait_until(lambda: "true" in client.stats()["event_handlers"].values(), "the new handler is in effect")
 
 
 def rewrite(stage: Stage, step: str) -> None:
