@@ -85,15 +85,27 @@ async def sent(cluster, after_s=80):
     return lines
 
 
+async def sender_of(cluster, alert, after_s=80):
+    """Wait, check that `alert` was sent once and nothing else was, and return the machine that sent it.
+
+    Each member counts its turn from the moment when it notices the trouble. For a trouble that another member shares,
+    these moments can be more than a turn apart, so the names alone do not determine the sender.
+    """
+    lines = [line.split(" ", 1) for line in await sent(cluster, after_s)]
+    assert [text for _, text in lines] == [alert]
+    return next(machine for machine in cluster if machine.engine.node.name == lines[0][0])
+
+
 @in_virtual_time
 async def test_another_member_sends_for_the_first_and_a_third_sends_the_all_clear_if_the_sender_dies():
     async with machines(alert_record.KEEPERS + 2) as cluster:
         cluster[0].engine.faults.report("disk", FULL)
-        assert await sent(cluster) == ["n2 begun n1"]
-        cluster[1].kill()
-        assert await sent(cluster) == ["n3 begun n2"]
+        first = await sender_of(cluster, "begun n1")
+        assert first is not cluster[0]
+        first.kill()
+        assert await sender_of(cluster, f"begun {first.engine.node.name}") is not cluster[0]
         cluster[0].engine.faults.clear("disk")
-        assert await sent(cluster) == ["n1 over n1"]
+        assert await sender_of(cluster, "over n1") is not first
 
 
 @pytest.mark.parametrize(("script", "senders"), [(Script(status=75), ["n1", "n2"]), (Script(duration_s=25), ["n1"])])
