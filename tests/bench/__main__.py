@@ -227,8 +227,8 @@ def main() -> None:
     if FLEET_ROWS.keys() & options.rows:
         sizes.append(options.fleet_size)
     results = (
-        f"{conditions()}\nEncrypted clusters of {' and '.join(map(str, sizes))} nodes; rounds: {len(rounds['serf'])};"
-        f" load of the machine before: {load:.1f}.\n\n{table(rounds, options.rows)}"
+        f"{conditions()}\nEncrypted clusters of {' and '.join(map(str, sizes))} nodes; rounds: {len(rounds['serf'])}."
+        f"\n\n{table(rounds, options.rows)}"
     )
     print(results)
     if options.write:

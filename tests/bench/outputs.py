@@ -252,7 +252,7 @@ def heading(members: int) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.bench.outputs", description="long outputs and large queries")
     parser.add_argument("--members", type=int, default=MEMBERS, help="the number of other members")
-    parser.add_argument("--write", action="store_true", help="update docs/performance.md")
+    parser.add_argument("--write", action="store_true", help="update tests/bench/README.md")
     parser.add_argument("cases", nargs="*", metavar="CASE", help=f"one of: {' '.join(CASES)}")
     arguments = parser.parse_args()
     if not 1 <= arguments.members <= CROWD_MAX:
@@ -261,7 +261,7 @@ def main() -> int:
         parser.error(f"unknown case: {unknown[0]}")
     if arguments.write and arguments.cases:
         parser.error("--write needs all cases")
-    lines = [f"{conditions()} Load of the machine before: {os.getloadavg()[0]:.1f}.", "", heading(arguments.members)]
+    lines = [conditions(), "", heading(arguments.members)]
     print("\n".join(lines), flush=True)
     for name in arguments.cases or CASES:
         lines.append(f"| {' | '.join(measure(CASES[name], arguments.members))} |")

@@ -1,6 +1,6 @@
-"""Formats results for docs/performance.md, and writes them there: `python -m tests.bench.page NAME < RESULTS`.
+"""Formats results as Markdown, and writes them into their page: `python -m tests.bench.page NAME < RESULTS`.
 
-The page holds the results of each command between the lines `<!-- results: NAME -->` and `<!-- end of results -->`.
+A page holds the results of each command between the lines `<!-- results: NAME -->` and `<!-- end of results -->`.
 """
 
 from __future__ import annotations
@@ -10,11 +10,13 @@ import platform
 import sys
 import time
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 
 from gossipd import __version__
 from tests.support.processes import ROOT
 
 PAGE = ROOT / "docs/performance.md"
+SUBSYSTEMS_PAGE = ROOT / "tests/bench/README.md"
 END = "<!-- end of results -->\n"
 
 
@@ -47,13 +49,19 @@ def with_results(page: str, name: str, results: str) -> str:
     before, start, rest = page.partition(f"<!-- results: {name} -->\n")
     _, end, after = rest.partition(END)
     if not end:
-        raise ValueError(f"{PAGE.name} has no place for the results called {name!r}")
+        raise ValueError(f"there is no place for the results called {name!r}")
     return f"{before}{start}\n{results.strip()}\n\n{end}{after}"
 
 
+def page_of(name: str) -> Path:
+    """Return the page for the results called `name`."""
+    return PAGE if f"<!-- results: {name} -->" in PAGE.read_text() else SUBSYSTEMS_PAGE
+
+
 def write_results(name: str, results: str) -> None:
-    """Replace the results called `name` on the page."""
-    PAGE.write_text(with_results(PAGE.read_text(), name, results))
+    """Replace the results called `name` on their page."""
+    page = page_of(name)
+    page.write_text(with_results(page.read_text(), name, results))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Runs the recipes of docs/install.md as they are written, on machines that boot systemd: `make automation`.
+"""Runs the recipes of docs/automation.md and machines.md on machines that boot systemd: `make automation`.
 
 The machines have Debian's Ansible and cloud-init, in a layer that is cached in build/automation. cloud-init reads its
 user data from the disk and looks nowhere else. The machine `admin` runs Ansible and serves the packages.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import shutil
 import stat
 import subprocess
@@ -27,7 +28,7 @@ from tests.support.netns import Network
 from tests.support.pages import block_of, commands_in, section_of
 from tests.support.paths import ROOT
 
-PAGE = "install.md"
+PAGE = "automation.md"
 TOOLS = ROOT / "build/automation"
 WEBS = ["web1", "web2", "web3"]
 SPARES = ["spare1", "spare2", "spare3"]  # These hosts have an address, but no machine at first.
@@ -36,6 +37,20 @@ KEY_PLACEHOLDER = "PUT-THE-KEY-HERE"
 IGNORE_FAILED = "--nagios --warn-failed 10"
 RUN_S = 300.0  # for a playbook or for cloud-init, which may both wait for the cluster in vain
 WITHIN_S = 60.0
+# Holds two locks of apt, as apt-daily does. It releases them one after the other, once the packages have arrived.
+APT_DAILY = """\
+import fcntl, glob, time
+locks = [open(path, "w") for path in ("/var/lib/apt/lists/lock", "/var/cache/apt/archives/lock")]
+for lock in locks:
+    fcntl.lockf(lock, fcntl.LOCK_EX)
+for _ in range(300):
+    if not glob.glob("/var/cache/gossipd-packages/python3-*") + glob.glob("/tmp/*/python3-gossipd.deb"):
+        time.sleep(1)
+for lock in locks:
+    time.sleep(15)
+    lock.close()
+"""
+HOLD_LOCKS = f"systemd-run --no-block python3 -c {shlex.quote(APT_DAILY)}"
 
 
 class CloudMachine(Machine):
@@ -136,6 +151,11 @@ class Site(ExitStack):
     def user_data(self) -> str:
         return block_of(PAGE, "cloud-init", "yaml").replace(KEY_PLACEHOLDER, self.key)
 
+    def user_data_with_invitation(self) -> str:
+        invitation = self.machines["web1"].run("gossipctl invite --uses 20 --ttl 1h").splitlines()[-1]
+        keyless = re.sub(r"write_files:.*(?=runcmd:)", "", self.user_data(), flags=re.DOTALL)
+        return keyless.replace("systemctl enable --now gossipd", invitation)
+
     def launch(self, name: str, host: str, user_data: str, image: Iterable[Path] = ()) -> Machine:
         """Start a machine at the address of `host`. It learns its name only from cloud-init."""
         layer = self.directory / uuid4().hex
@@ -200,10 +220,11 @@ def check_ansible(site: Site) -> None:
     def invocations() -> list[str]:
         return [invocation(web, "gossipd") for web in webs]
 
+    web3.run(HOLD_LOCKS)
     status, _, output = site.play(WEBS, "-vvv --diff")
-    assert status == 0, output
+    assert status == 0 and "Could not get lock" in output, output
     site.require_members(*WEBS)
-    passed("Ansible creates an encrypted cluster on three machines at once")
+    passed("Ansible creates an encrypted cluster on three machines at once, and waits for the locks of apt")
 
     assert site.key not in output
     assert site.files_with_key(site.admin) == set()
@@ -254,17 +275,17 @@ def check_ansible(site: Site) -> None:
 
 
 def check_cloud_init(site: Site) -> None:
-    web1, _, _ = webs = [site.launch(name, name, site.user_data()) for name in WEBS]
+    locked = f"{site.user_data()}bootcmd: {json.dumps([HOLD_LOCKS])}\n"
+    web1, _, _ = webs = [site.launch(name, name, locked if name == "web1" else site.user_data()) for name in WEBS]
     require_cloud_init(*webs)
+    web1.run("grep 'Could not get lock' /var/log/cloud-init-output.log")
     site.require_members(*WEBS)
     passed("cloud-init creates an encrypted cluster on three machines at once, under the names that it sets")
     assert not (found := [path for path in site.files_with_key(web1) if "log" in path or path == "journal"]), found
     assert not (readable := site.files_with_key(web1, "nobody")), readable
     passed("the key is in no log, and only root and the service can read it")
 
-    invitation = web1.run("gossipctl invite --uses 20 --ttl 1h").splitlines()[-1]
-    invited = re.sub(r"write_files:.*(?=runcmd:)", "", site.user_data(), flags=re.DOTALL)
-    require_cloud_init(site.launch("web4", "spare1", invited.replace("systemctl enable --now gossipd", invitation)))
+    require_cloud_init(site.launch("web4", "spare1", site.user_data_with_invitation()))
     site.require_members(*WEBS, "web4")
     passed("an invitation works in place of the key")
 
@@ -292,7 +313,7 @@ def check_retirement_and_image(site: Site) -> Path:
     """Retire web3, and return an image of it."""
     web3 = site.machines["web3"]
     web3.run("gossipctl tags set old=yes")
-    for name, command, output in commands_in(section_of(PAGE, "Retire a machine")):
+    for name, command, output in commands_in(section_of("machines.md", "Retire a machine")):
         assert site.machines[name].run(command) == output
     web3.power_off()
     web3.boot()
@@ -302,7 +323,7 @@ def check_retirement_and_image(site: Site) -> Path:
     passed("a retired machine is gone, and stays away after a reboot")
 
     web3.write("/etc/gossipd/own.toml", '[node]\nname = "web3"\n')
-    assert web3.run(block_of(PAGE, "Make a machine image", "sh")) == '/etc/gossipd/own.toml:name = "web3"\n'
+    assert web3.run(block_of("machines.md", "Make a machine image", "sh")) == '/etc/gossipd/own.toml:name = "web3"\n'
     web3.run("rm /etc/gossipd/own.toml")
     web3.run("cloud-init clean --logs; rm -r /var/lib/cloud/seed")  # The seed stands in for the cloud.
     assert site.files_with_key(web3) == set()
@@ -336,7 +357,12 @@ def check_replacement(site: Site, image: Path) -> None:
     passed("with only the name of a failed one, it joins after forget")
 
     site.lose("web4")
-    renamed = site.launch("web5", "spare2", site.user_data(), [image])
+    require_cloud_init(site.launch("web4", "spare3", site.user_data_with_invitation()))
+    site.require_members(*WEBS, "web4")
+    passed("with an invitation, it needs no forget")
+
+    site.lose("web4")
+    renamed = site.launch("web5", "spare3", site.user_data(), [image])
     web1.wait("gossipctl members --status alive web5", RUN_S)
     assert "web4" in web1.output("gossipctl status")
     web1.run("gossipctl forget web4")

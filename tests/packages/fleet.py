@@ -1,4 +1,4 @@
-"""The machines of docs/commands.md, and the user who types its commands through sshd with a forwarded agent."""
+"""The machines of docs/commands.md and deploys.md, and the user who types the commands with a forwarded agent."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ COMMAND = re.compile(r"^(\w+[#$]) (.*<<END\n(?:.*\n)*?END|.*)\n((?:(?!\w+[#$] ).
 
 def commands_under(heading: str) -> list[tuple[str, str, str]]:
     """Return (prompt, command, output) for each command in a section of the page. A prompt looks like "lb$"."""
-    (section,) = re.findall(rf"^#+ {heading}\n(.*?)(?=^#+ |\Z)", text_of("commands.md"), re.MULTILINE | re.DOTALL)
+    pages = text_of("commands.md") + text_of("deploys.md")
+    (section,) = re.findall(rf"^#+ {heading}\n(.*?)(?=^#+ |\Z)", pages, re.MULTILINE | re.DOTALL)
     return [found for block in BLOCK.findall(section) for found in COMMAND.findall(block)]
 
 

@@ -4,16 +4,25 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from tests.support.booted import RUN_S, Machine
-from tests.support.pages import BLOCK, COMMAND, text_of
+from tests.support.pages import BLOCK, COMMAND, section_of, text_of
 from tests.support.processes import wait_until
 
-SHARED = {"/handlers.toml": ("web1", "web2", "web3"), "/web.toml": ("web1", "web2")}
+SHARED = {"/handlers.toml": ("web1", "web2", "web3"), "/web.toml": ("web1", "web2"), "/https.toml": ("web1", "web2")}
 """The block with one of these files is for each of these machines."""
 SECRET = re.compile(r"/\w{26}\b")  # of an invitation
-READS = ("cat /", "grep ", "gossipctl members", "gossipctl query", "gossipctl services", "gossipctl status", "dig ")
+READS = (
+    "cat /",
+    "grep ",
+    "gossipctl members",
+    "gossipctl query",
+    "gossipctl services",
+    "gossipctl status",
+    "dig ",
+    "curl ",
+)
 """Read-only commands, which may be repeated until they print the expected output."""
 REQUESTS = "for i in "  # a loop of requests, which runs during the commands that follow it
 OMITTED = "[...]"
@@ -30,16 +39,15 @@ WITHIN_S = 15.0
 TYPING_S = 1.5  # events that follow each other more closely may be reported together
 
 
-def commands(page: str, ipv6: bool) -> Iterator[tuple[str, str, str]]:
-    """Yield (machine name, command, expected output) for each command on the page."""
-    text = text_of(page)
+def commands(text: str, machines: Collection[str], ipv6: bool) -> Iterator[tuple[str, str, str]]:
+    """Yield (machine name, command, expected output) for each command in the text."""
     if ipv6:
         text = re.sub(r"10\.47\.0\.(\d)(/\w+)", r"fd47::\1\2", text)
         text = re.sub(r"10\.47\.0\.(\d)", r"[fd47::\1]", text)
     for block in BLOCK.findall(text):
         names = next((names for file, names in SHARED.items() if file in block), None)
         for name, command, output in COMMAND.findall(block):
-            for each in names or (name,):
+            for each in names or (machines if name == "each" else (name,)):
                 yield each, command, output
 
 
@@ -61,11 +69,11 @@ def show(machine: Machine, command: str, output: str) -> None:
     wait_until(attempt, lambda: f"{machine.name}# {command}\n{found[0]}", WITHIN_S)
 
 
-def follow(page: str, machines: dict[str, Machine], ipv6: bool) -> None:
-    """Run the commands of the page, and compare their output with the page."""
+def follow(page: str, machines: dict[str, Machine], ipv6: bool, heading: str = "") -> None:
+    """Run the commands of the page or of one section, and compare their output with the page."""
     secrets: dict[str, str] = {}  # maps each secret on the page to the real one
     following = []
-    for name, command, output in commands(page, ipv6):
+    for name, command, output in commands(section_of(page, heading) if heading else text_of(page), machines, ipv6):
         machine = machines[name]
         for shown, made in secrets.items():
             command = command.replace(shown, made)

@@ -2,7 +2,7 @@
 
 The machines boot systemd, run the packages in dist/, and are set up as docs/services.md says. Two HAProxy, one by DNS
 and one by `gossipctl render`, each get 100 requests a second. They neither retry nor check the servers themselves. A
-second cluster, with three servers and the balancer by DNS, runs the recipes of docs/commands.md. The exit status is 1
+second cluster, with three servers and the balancer by DNS, runs the recipes of docs/deploys.md. The exit status is 1
 if a request failed; the delays are only printed.
 """
 
@@ -132,7 +132,7 @@ def time_crash(site: Site, server: Machine) -> dict[str, float]:
 
 
 def count_rolling_failures(fleet: Fleet, newer: list[Path]) -> bool:
-    """Print a row for each recipe of docs/commands.md. Return True if no request failed."""
+    """Print a row for each recipe of docs/deploys.md. Return True if no request failed."""
     actions: dict[str, Callable[[], None]] = {
         "a rolling deploy": lambda: fleet.follow("Deploy"),
         "a rolling upgrade of gossipd": lambda: fleet.upgrade(newer),

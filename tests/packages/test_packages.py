@@ -30,6 +30,7 @@ SHIPPED = (
     r"usr/share/(bash-completion|fish|zsh|lintian)/[\w.-]+/_?gossip\w+(\.fish)?",
     r"usr/share/doc/(python3-)?gossipd/([\w-]+\.md|changelog\.gz|copyright)",
     r"usr/share/(doc/)?(python3-)?gossipd/examples/(render/)?[\w-]+\.(toml|j2|cfg|py)",
+    r"usr/share/doc/gossipd/(reference/[\w.-]+\.md|\w+\.(svg|png))",
     r"usr/share/man/man\d/gossip[\w.-]+\.\d\.gz",
 )
 

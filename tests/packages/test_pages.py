@@ -9,6 +9,7 @@ import pytest
 
 from tests.packages.conftest import INSTALL
 from tests.packages.guides import WITHIN_S, follow
+from tests.support.pages import commands_in, section_of
 from tests.support.processes import wait_until
 
 KILL_INTERVAL_S = 40.0
@@ -63,3 +64,30 @@ def test_haproxy_set_up_as_on_the_files_page_balances_while_backends_die_one_by_
     lb.run("systemctl start haproxy")
     webs[2].run("gossipctl tags set service:web=8080")
     served_by("web3")
+
+
+def test_a_cluster_formed_by_mdns_and_seeds_follows_the_guides_for_handlers_and_consul(boot):
+    machines = {machine.name: machine for machine in boot("web1", "web2", "web3")}
+    web1, web2, _ = machines.values()
+    for machine in machines.values():
+        machine.run(INSTALL)
+    generate, *install = (command for _, command, _ in commands_in(section_of("joining.md", "Share a key")))
+    key = web1.run(f"cd /root; {generate}; cat gossipd.key")
+    for machine in machines.values():
+        machine.write("/root/gossipd.key", key)
+        machine.run(" && ".join(["cd /root", *install]))
+    follow("joining.md", {"web1": web1, "web2": web2}, ipv6=False, heading="By mDNS")
+    follow("joining.md", machines, ipv6=False, heading="By seeds")
+    assert "3/3" in web1.run("gossipctl keys list")
+    web1.run("systemd-run python3 -m http.server 8080")
+    follow("handlers.md", machines, ipv6=False)
+    follow("from-consul.md", machines, ipv6=False)
+
+
+def test_the_package_warns_of_an_haproxy_template_without_a_user(boot):
+    (lb,) = boot("lb")
+    lb.write("/etc/gossipd/haproxy.j2", "global\n    maxconn 256\n    # user haproxy\n")
+    assert "HAProxy may be serving as root" in lb.run(INSTALL)
+    assert "runs HAProxy as root" in lb.run("zcat /usr/share/doc/gossipd/changelog.gz")
+    lb.run("cp /usr/share/doc/gossipd/examples/render/haproxy.j2 /etc/gossipd/")
+    assert "HAProxy" not in lb.run("dpkg-reconfigure gossipd")

@@ -1,4 +1,4 @@
-"""The recipes of docs/services.md for resolvers and for HAProxy, with the real programs."""
+"""The recipes of the guides for resolvers and for HAProxy, with the real programs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.processes import wait_until
 
 WITHIN_S = 30.0
 KEY = bytes(32)
-MANUAL = dict(re.findall(r"^# (/etc/\S+)\n(.*?)^```", (ROOT / "docs/services.md").read_text(), re.M | re.S))
+MANUAL = dict(re.findall(r"^# (/etc/\S+)\n(.*?)^```", (ROOT / "docs/dns.md").read_text(), re.M | re.S))
 # The machine is an instance too, which is the one that glibc prefers.
 NODE = f"""node.tags."service:web" = "8080"
 network.bind = "127.0.0.1"

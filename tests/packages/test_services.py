@@ -11,6 +11,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from tests.packages.guides import follow
 from tests.packages.website import BY_DNS, WITHIN_S, Site
 from tests.support.booted import Booted, Machine
 from tests.support.processes import wait_until
@@ -119,3 +120,8 @@ def test_a_command_runs_as_its_user_and_an_edit_counts_only_after_a_reload(site)
     web2.run("systemctl reload gossipd")
     wait_for_state(site.lb, "db", "down", "exit-3")
     web2.run("rm /etc/gossipd/db.toml; systemctl reload gossipd")
+
+
+def test_the_https_page_is_accurate(site):
+    follow("https.md", site.machines, ipv6=False)
+    assert site.addresses("shop") == {server.host.host for server in site.servers}

@@ -9,7 +9,7 @@ import pytest
 
 from tests.packages.conftest import wait_until_whole
 from tests.packages.guides import show
-from tests.support.pages import commands_in, files_of, text_of
+from tests.support.pages import commands_in, files_of, section_of, text_of
 
 SENDMAIL = '#!/bin/sh\n{ echo "to $*"; cat; } >>/tmp/mail\n'
 TEXTFILES = "/var/lib/prometheus/node-exporter"
@@ -25,7 +25,7 @@ def web1(cluster):
     web1, web2, _ = cluster.machines.values()
     web1.run(f"useradd nagios; mkdir -p {TEXTFILES}")
     web1.write("/usr/sbin/sendmail", SENDMAIL, 0o755)
-    for path, text in files_of("monitoring.md").items():
+    for path, text in (files_of("monitoring.md") | files_of("prometheus.md")).items():
         web1.write(path, text)
     web1.run("sed s/30s/2s/ /usr/share/gossipd/examples/alert-mail.toml >/etc/gossipd/alert-mail.toml")
     web1.run("gossipctl reload; systemctl daemon-reload")
@@ -79,7 +79,9 @@ def test_prometheus_gets_metrics_by_file_and_by_http_and_never_stale_ones(web1):
 
 def test_the_journal_has_the_fields_that_the_page_names(web1):
     entry = json.loads(web1.run("journalctl GOSSIPD_EVENT=member-failed --since yesterday -o json").splitlines()[0])
-    fields = re.findall(r"^\| `(\w+)` \|", text_of("monitoring.md").partition("## The journal")[2], re.MULTILINE)
+    fields = re.findall(
+        r"^\| `(\w+)` \|", section_of("reference/gossipd-troubles.7.md", "Journal fields"), re.MULTILINE
+    )
     assert {"GOSSIPD_EVENT", "GOSSIPD_MEMBER", "GOSSIPD_REASON"} <= set(fields) <= set(entry)
     assert entry["GOSSIPD_MEMBER"] == "web2" and entry["GOSSIPD_REASON"].startswith("declared dead by ")
 

@@ -10,7 +10,7 @@ import pytest
 
 from tests.bench import large, outages, outputs
 from tests.bench.__main__ import FLEET_ROWS, ROWS, table
-from tests.bench.page import END, PAGE, with_results
+from tests.bench.page import END, page_of, with_results
 from tests.support.processes import ROOT
 from tests.support.require import need_iptables, need_program
 
@@ -152,9 +152,9 @@ def test_new_results_replace_only_their_own_part_of_the_page():
         with_results(page, "d", "new\n")
 
 
-@pytest.mark.parametrize("name", ["bench", "fleet", "simulated", "outputs"])
+@pytest.mark.parametrize("name", ["bench", "fleet", "simulated", "outputs", "lifeguard", "large"])
 def test_the_page_has_a_place_for_each_table(name):
-    assert "\nnew results\n" in with_results(PAGE.read_text(), name, "new results")
+    assert "\nnew results\n" in with_results(page_of(name).read_text(), name, "new results")
 
 
 @pytest.mark.slow

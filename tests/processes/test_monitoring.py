@@ -10,12 +10,12 @@ import subprocess
 import pytest
 
 from gossipd.core.diagnosis.rules.wording import EXPLANATIONS
-from tests.support.pages import files_of
+from tests.support.pages import files_of, text_of
 from tests.support.processes import GOSSIPCTL, ROOT, Lab
 from tests.support.require import need_program
 
 WHAT = "alerts on the page about monitoring"
-FILES = files_of("monitoring.md")
+FILES = files_of("monitoring.md") | files_of("prometheus.md")
 RULES = "/etc/prometheus/gossipd.rules.yml"
 LIMITS = {"$ARG1$": "1", "$ARG2$": "3", "$gossipd_warn_failed$": "1", "$gossipd_crit_failed$": "3"}
 
@@ -152,7 +152,7 @@ def test_each_alert_fires_only_for_its_own_trouble(series, alerts, tmp_path):
 
 
 def test_each_cause_has_its_row_on_the_page_about_troubles():
-    rows = re.findall(r"^\| (.*) \| `([a-z ]+)` \| .+ \|$", (ROOT / "docs/trouble.md").read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| (.*) \| `([a-z ]+)` \| .+ \|$", text_of("reference/gossipd-troubles.7.md"), re.MULTILINE)
     (documented,) = re.findall(r"^\| `cause` \| string \| (`.*) \|$", (ROOT / "docs/json.md").read_text(), re.MULTILINE)
     assert {cause for _, cause in rows} == set(re.findall(r"`([a-z ]+)`", documented))
     said = {cause: " ".join(text for text, of in rows if of == cause) for _, cause in rows}

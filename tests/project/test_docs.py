@@ -6,11 +6,15 @@ import re
 import shlex
 from pathlib import Path
 
+import pytest
+
 from gossipd.ctl.cli.arguments import parse
-from tests.support.pages import block_of
+from tests.support.pages import anchor_of, block_of
 from tests.support.paths import ROOT
 
-PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")]
+PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "tests/bench/README.md"]
+NOT_GUIDES = {"architecture", "compatibility", "from-serf", "json", "performance", "python-client", "style"}
+GUIDE_WORDS_MAX = 1200
 FIRST_SCREEN_LINES = 30
 
 
@@ -24,7 +28,7 @@ def anchors(page: Path) -> set[str]:
     """Return the anchors of the page's headings."""
     prose = re.sub(r"^```.*?^```$", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
     headings = re.findall(r"^#+ (.*)", prose, re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return {anchor_of(heading) for heading in headings}
 
 
 def test_every_link_leads_to_a_file():
@@ -56,10 +60,26 @@ def test_the_map_has_exactly_the_folders_of_the_package():
 
 
 def test_readme_links_every_document():
-    documents = {path for folder in ("docs", "man") for path in (ROOT / folder).rglob("*") if path.is_file()}
+    documents = {path for path in (ROOT / "docs").rglob("*") if path.is_file()}
     documents -= {path for path in documents if "__pycache__" in path.parts}
-    pictures = {path for page in PAGES for path, _ in links(page) if path.suffix == ".png"}
+    pictures = {path for page in PAGES for path, _ in links(page) if path.suffix in (".png", ".svg")}
     assert documents - pictures - {path for path, _ in links(ROOT / "README.md")} == set()
+
+
+def test_guides_are_short():
+    guides = [page for page in ROOT.glob("docs/*.md") if page.stem not in NOT_GUIDES]
+    lengths = {page.name: len(re.findall(r"\S*\w\S*", page.read_text())) for page in guides}
+    assert guides and {name: words for name, words in lengths.items() if words > GUIDE_WORDS_MAX} == {}
+
+
+@pytest.mark.parametrize(
+    "limit",
+    ["last 1 MiB", "1,000,000 bytes", "64 MiB", "32 MiB", "512 bytes", "2048 ", "20,000", "3,000 bytes", " 1 GB"],
+)
+def test_only_the_page_of_limits_states_a_limit(limit):
+    manual = [page for page in ROOT.glob("docs/**/*.md") if page.stem != "architecture"]
+    stating = [page.stem for page in manual if limit in " ".join(page.read_text().split())]
+    assert stating == ["gossipd-limits.7"]
 
 
 def test_the_first_screen_of_the_readme_has_the_commands_to_run_and_to_test():
@@ -69,7 +89,7 @@ def test_the_first_screen_of_the_readme_has_the_commands_to_run_and_to_test():
 
 def test_both_recipes_wait_for_status_and_do_not_accept_a_machine_that_is_alone():
     for heading in ("Ansible", "cloud-init"):
-        recipe = re.sub(r"\{\{ \[.*, 2\] \| max \}\}", "2", block_of("install.md", heading, "yaml"))
+        recipe = re.sub(r"\{\{ \[.*, 2\] \| max \}\}", "2", block_of("automation.md", heading, "yaml"))
         (command,) = re.findall(r"gossipctl (status .*)", recipe)
         arguments = parse(shlex.split(command))
         assert arguments.seconds("wait", 0.0) > 0 and arguments.text("members") == "2"
@@ -84,5 +104,5 @@ def test_the_recipe_for_images_deletes_all_state_and_all_credentials_of_the_unit
         "LoadCredentialEncrypted=": "/etc/credstore.encrypted/",
     }
     paths = {place + name for key, place in places.items() for name in re.findall(rf"^{key}(.*)", units, re.MULTILINE)}
-    recipe = block_of("install.md", "Make a machine image", "sh")
+    recipe = block_of("machines.md", "Make a machine image", "sh")
     assert paths == set(" ".join(re.findall(r"^rm -r?f (.*)", recipe, re.MULTILINE)).split())

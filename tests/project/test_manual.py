@@ -21,14 +21,31 @@ from gossipd.daemon.services.checks import check_command
 from gossipd.serfcli import main as serf
 from gossipd.serfcli.agent.flags import FLAGS as AGENT_FLAGS
 from gossipd.serfcli.spec import COMMAND_HELP, CONNECTION_FLAGS
-from tests.support.manual import MAN, PAGES
+from tests.support.manual import MAN, REFERENCE, generated
 from tests.support.require import need_program
 from tests.unit.daemon.rpc.fakes import a_member
 
 
-@pytest.mark.parametrize("name", PAGES)
-def test_generated_pages_are_up_to_date(name):
-    assert (MAN / name).read_text() == PAGES[name](), "python -m tests.support.manual"
+def test_generated_files_are_up_to_date():
+    outdated = [path.name for path, text in generated().items() if path.read_text() != text]
+    assert not outdated, "python -m tests.support.manual"
+    assert {path.name for path in MAN.iterdir()} == {path.stem for path in REFERENCE.iterdir()}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", sorted(MAN.iterdir()), ids=lambda path: path.name)
+def test_a_browser_shows_the_words_that_man_shows(path):
+    """mandoc is the independent reader. Only the generated form may have more words, such as the targets of links."""
+    command = [need_program("mandoc", "manual pages"), "-T", "ascii", "-O", "width=1000", path]
+    screen = re.sub(".\b", "", subprocess.run(command, capture_output=True, text=True, check=True).stdout)
+    in_man = screen.partition("\nNAME\n")[2].rstrip().rpartition("\n")[0]
+    markdown = (REFERENCE / f"{path.name}.md").read_text()
+    if markdown.startswith("<!--"):
+        source, copy = re.sub(r"^ +o ", "", in_man, flags=re.M), markdown  # mandoc's bullet is an o.
+    else:
+        source, copy = re.sub(r"\]\([^)]*\)|\(7\)|^```\w+|^\|.*\n\| ?---", " ", markdown, flags=re.M), in_man
+    remaining = iter(re.findall("[a-z0-9]+", copy.lower()))
+    assert [word for word in re.findall("[a-z0-9]+", source.lower()) if word not in remaining][:10] == []
 
 
 def test_gossipds_page_has_every_flag_and_no_other():

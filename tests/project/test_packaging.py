@@ -353,8 +353,8 @@ def test_make_install_and_the_install_page_know_the_oldest_versions():
     assert [version for version in oldest if version not in page] == []
 
 
-def test_the_install_page_creates_the_directory_of_the_key_before_it_names_the_key():
-    before = (ROOT / "docs/install.md").read_text().partition("/etc/credstore/gossipd.key")[0]
+def test_the_playbook_creates_the_directory_of_the_key_before_it_names_the_key():
+    before = (ROOT / "docs/automation.md").read_text().partition("/etc/credstore/gossipd.key")[0]
     assert '{path: /etc/credstore, state: directory, mode: "0700"}' in before
 
 

@@ -58,7 +58,7 @@ def test_the_page_lists_exactly_the_modules_that_are_checked():
 
 
 def test_the_documentation_imports_only_public_modules():
-    pages = [ROOT / "README.md", *ROOT.glob("docs/*.md"), *ROOT.glob("docs/examples/*.py"), *ROOT.glob("man/*")]
+    pages = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("docs/examples/*.py"), *ROOT.glob("man/*")]
     imported = {module for page in pages for module in re.findall(r"from (gossipd[\w.]*) import", page.read_text())}
     assert imported and imported <= set(MODULES)
 

@@ -483,7 +483,7 @@ def balance(kind: str, pause_s: float, added: int, flaps: int, closed_s: float =
 
 
 def table(results: Mapping[str, list[dict[str, Figures]]]) -> str:
-    """Format the results as the Markdown table of docs/performance.md."""
+    """Format the results as the Markdown table of tests/bench/README.md."""
     columns = [(program, kind) for program in PROGRAMS for kind in results]
     changing, closed = ([results[kind][part][program] for program, kind in columns] for part in (0, 1))
 

@@ -9,7 +9,7 @@ from tests.support.require import ROOT
 
 FILE = re.compile(r"^```\n# (/\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 BLOCK = re.compile(r"^```\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-COMMAND = re.compile(r"^(\w+)# (.*<<END\n(?:.*\n)*?END|.*)\n((?:(?!\w+# ).*\n)*)", re.MULTILINE)
+COMMAND = re.compile(r"^(\w+)# (.*<<'?END'?\n(?:.*\n)*?END|.*)\n((?:(?!\w+# ).*\n)*)", re.MULTILINE)
 
 
 def text_of(name: str) -> str:
@@ -38,3 +38,8 @@ def block_of(name: str, heading: str, language: str) -> str:
     """Return the only code block in `language` under a heading of the page docs/NAME."""
     (block,) = re.findall(rf"^```{language}\n(.*?)^```$", section_of(name, heading), re.MULTILINE | re.DOTALL)
     return str(block)
+
+
+def anchor_of(heading: str) -> str:
+    """Return the fragment with which a link refers to a heading."""
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")

@@ -154,7 +154,7 @@ TEXTS = {
             "touched if its content would not change, or while this node is still searching for its cluster.\n"
             "With --service, `members` holds those whose instance is used, by the rules of `gossipctl services` "
             "applied to the members that match --tag, and the field `service` of each is its instance in the format "
-            "of `gossipctl services -o json`: write m.service.address for HOST:PORT. See docs/files.md for recipes."
+            "of `gossipctl services -o json`: write m.service.address for HOST:PORT. See gossipd-render(7)."
         ),
         examples=(
             ("gossipctl render --diff peers.j2 /etc/shop/peers", "show what would change"),
@@ -324,7 +324,7 @@ TEXTS = {
             "response); failed; no result (its handlers were still running, or its machine went down); no handler; "
             "unsupported (the query is signed or large, and it runs Serf or an earlier gossipd); "
             "unknown (it runs Serf); no ack; not alive.\nREGEX is as in `gossipctl members`, but write KEY=^$ to "
-            "match an empty tag. If PAYLOAD is -, it is read from standard input. It may have up to 1000000 bytes. "
+            "match an empty tag. If PAYLOAD is -, it is read from standard input. See also gossipd-limits(7). "
             "A PAYLOAD that looks like a mangled option is rejected unless it follows --. --key implies --sign.\n"
             f"{_SELECTION}\n{_ROLLING_RUNS}\nExit status 1: the query could not be signed. "
             "Exit status 3: no live member matches, or none has a handler. A member in the row unknown may have one, "
@@ -352,7 +352,7 @@ TEXTS = {
         description=(
             "The words after -- are joined with spaces, as ssh joins them, and a shell on each member runs the "
             "result, so quote pipes and variables that are meant for that shell. With -, the script is read from "
-            "standard input; it may have up to 1000000 bytes, including the signature. Its #! line chooses the "
+            "standard input, up to the size in gossipd-limits(7). Its #! line chooses the "
             "interpreter and its options. The command gets no input without --input, and data that is redirected "
             "or piped to exec is then refused.\nThe command is sent as the "
             "query exec, signed by ssh-keygen. It runs only on members that have a handler for query:exec whose "
@@ -382,7 +382,7 @@ TEXTS = {
             ),
             (
                 "gossipctl exec --tag role=web --batch 1 --pause 2m --wait 10m - <reboot.sh",
-                "reboot one at a time, with the script in /usr/share/doc/gossipd/commands.md",
+                "reboot one at a time, with the script in /usr/share/doc/gossipd/deploys.md",
             ),
         ),
     ),
@@ -517,7 +517,7 @@ TEXTS = {
     ),
     "tags": CommandText(
         description=(
-            "`tags list` also shows how many of the 512 bytes available for tags are in use. A change made with "
+            "`tags list` also shows how many of the bytes available for tags are in use. A change made with "
             "this command survives reloads and restarts, until the same tag is changed in the settings. To "
             "survive a restart, it needs node.tags_file or a state directory; the packaged service has a state "
             "directory. The tags service:NAME and once:NAME that the daemon derives from its settings are listed, but "

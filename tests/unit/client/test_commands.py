@@ -30,7 +30,7 @@ def cluster(monkeypatch, tmp_path, keys):
 
 def test_the_example_in_the_manual_prints_the_members_that_have_not_succeeded(cluster, capsys):
     cluster.machines["web2"].outcome = "failed"
-    exec(re.findall(r"```python\n(.*?)```", text_of("commands.md"), re.S)[0])
+    exec(re.findall(r"```python\n(.*?)```", text_of("reference/gossipd-exec.7.md"), re.S)[0])
     lines = capsys.readouterr().out.splitlines()
     assert [line.split()[:2] for line in lines if line] == [["web2", "failed"], ["web3", "not_asked"]]
 
