@@ -1,4 +1,4 @@
-"""Runs a signed shell command on members, as `gossipctl exec` does. docs/commands.md has an example."""
+"""Runs a signed shell command on members, as `gossipctl exec` does. gossipd-exec(7) has an example."""
 
 from __future__ import annotations
 

@@ -165,6 +165,13 @@ def make(*words: str, **environment: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(["make", *words], cwd=ROOT, env=PLAIN | environment, capture_output=True, text=True)
 
 
+def test_make_help_lists_only_targets_that_exist():
+    done = make("help")
+    listed = set(re.findall(r"^make ([\w-]+)", done.stdout, re.MULTILINE))
+    assert done.returncode == 0 and "clean" in listed, done.stderr
+    assert listed <= set(re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
+
+
 def make_venv(directory: Path) -> Path:
     """Create a virtual environment without any packages, and return the path of its interpreter."""
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", directory], check=True)

@@ -402,7 +402,8 @@ TEXTS = {
             "Each member replaces DEST atomically, through its handler for exec. DEST begins with / or '~/'. If it is "
             "a directory, the file keeps its name, and if it is a symbolic link, the target is replaced. An existing "
             "file keeps its owner and mode. A new one belongs to the handler's user, and gets the mode of FILE, but "
-            "at most 755.\nFILE may have up to 700 KiB. Every member can read what is sent, so a file that is not "
+            "at most 755.\ngossipd-limits(7) limits the size of FILE. "
+            "Every member can read what is sent, so a file that is not "
             "readable by all or contains a private key is refused. The selection of members, batches and exit "
             "statuses are those of exec."
         ),

@@ -1,4 +1,4 @@
-"""The tags with which members announce services, drains and `once` handlers. docs/services.md describes them for users.
+"""The tags with which members announce services, drains and `once` handlers. gossipd-services(7) describes them.
 
     service:web=8080                up
     service:web=8080:down:refused   down, with a reason
