@@ -50,8 +50,8 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
         "tags": _serf(
             "tags",
             Tags(),
-            "The tags of this node, which all members can see. gossipd-limits(7) limits their total size. A tag that was "
-            "changed with gossipctl tags keeps that value until the tag is changed here too.",
+            "The tags of this node, which all members can see. gossipd-limits(7) limits their total size. A tag that "
+            "was changed with gossipctl tags keeps that value until the tag is changed here too.",
         ),
         "protocol": _serf("protocol", Integer(PROTOCOL_MIN, PROTOCOL_MAX), "The Serf protocol version to use."),
     },

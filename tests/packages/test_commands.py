@@ -191,7 +191,7 @@ def test_the_rolling_reboot_waits_for_a_machine_without_services_and_ends_with_t
     lb, web1 = fleet.site.lb, fleet.site.web1
     web1.run("mv /etc/gossipd/web.toml /root; systemctl reload gossipd; systemctl disable gossipd-drain@nginx")
     try:
-        _, output = fleet.type(recipe("Reboot").replace("--tag role=web", "--node lb,web1"))
+        _, output = fleet.type(recipe("Reboot").replace("--service web", "--node lb,web1"))
         wait_until(lb.awaits_boot, output, WITHIN_S)
         lb.boot()
         assert fleet.reboots == [("web1", {"web1"})] and "lb comes last" in output, output

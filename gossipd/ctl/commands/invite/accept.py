@@ -54,7 +54,7 @@ def _show_accepted(arguments: Arguments, accepted: Accepted) -> int:
         _accepted_summary(accepted) + "\n",
     )
     if accepted.unused_key:
-        warn(f"{accepted.unused_key} is no longer used: remove it from the settings")
+        warn(f"{accepted.unused_key} is no longer used: remove it from the settings, or its file from /etc/credstore")
     if not accepted.kept:
         warn("gossipd has no state directory, so it will not rejoin the cluster after a restart")
     if not accepted.udp:
