@@ -268,9 +268,10 @@ def check_ansible(site: Site) -> None:
     assert status and "1 member, 1 more needed" in output, output
     site.destroy("alone")
     passed("a machine that is its own only seed fails")
+    web1.run("gossipctl tags set service:web=80")
     web3.run("gossipctl drain")
     site.require_members(*WEBS)
-    passed("a service that is down fails the wait until it is drained")
+    passed("an instance that is down fails the wait until it is drained and another is up")
     site.destroy(*WEBS)
 
 
