@@ -74,7 +74,18 @@ def test_guides_are_short():
 
 @pytest.mark.parametrize(
     "limit",
-    ["last 1 MiB", "1,000,000 bytes", "700 KiB", "32 MiB", "512 bytes", " 2048 ", "20,000", "3,000 bytes", " 1 GB"],
+    [
+        "last 1 MiB",
+        "1,000,000 bytes",
+        "700 KiB",
+        "64 MiB",
+        "32 MiB",
+        "512 bytes",
+        " 2048 ",
+        "20,000",
+        "3,000 bytes",
+        " 1 GB",
+    ],
 )
 def test_only_the_page_of_limits_states_a_limit(limit):
     manual = [page for page in ROOT.glob("docs/**/*.md") if page.stem != "architecture"]

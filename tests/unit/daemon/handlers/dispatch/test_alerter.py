@@ -85,13 +85,13 @@ async def sent(cluster, after_s=80):
     return lines
 
 
-async def sender_of(cluster, alert, after_s=80):
+async def sender_of(cluster, alert):
     """Wait, check that `alert` was sent once and nothing else was, and return the machine that sent it.
 
     Each member counts its turn from the moment when it notices the trouble. For a trouble that another member shares,
     these moments can be more than a turn apart, so the names alone do not determine the sender.
     """
-    lines = [line.split(" ", 1) for line in await sent(cluster, after_s)]
+    lines = [line.split(" ", 1) for line in await sent(cluster)]
     assert [text for _, text in lines] == [alert]
     return next(machine for machine in cluster if machine.engine.node.name == lines[0][0])
 
