@@ -53,6 +53,26 @@ def test_a_member_that_restarts_before_anything_has_arrived_does_not_run_its_scr
     assert asked.outcome is not None and asked.outcome.silent == ["n2"]
 
 
+@pytest.mark.parametrize("join", [("n4", "n1"), ("n1", "n4")])
+@pytest.mark.parametrize("lead", [1, 3, 300])
+def test_a_member_that_restarts_with_its_query_clock_ahead_answers_all_members(lead, join) -> None:
+    world = real_world(1, 5, push_pull_interval_s=0.0, probe_interval_s=60.0)
+    world.split(["n4"])
+    for _ in range(lead):
+        send_query(world, "n4", StartQuery("load", nodes=["n4"], timeout_s=0.1))
+    world.run_for(3.0)
+    restart_from_disk(world, "n4")
+    world.run_for(0.1)
+    world.heal()
+    scripts = QueryResponders(world, lambda host, event: 0.01)
+    world.join(*join)
+    world.run_for(2.0)
+    queries = [send_query(world, name, StartQuery("load", ack=True, timeout_s=2.0)) for name in world.hosts]
+    world.run_for(3.0)
+    assert [sorted(query.answers) for query in queries] == [list(world.hosts)] * 5
+    assert scripts.asked == dict.fromkeys(world.hosts, 5)
+
+
 def test_a_member_that_gossip_has_missed_gets_the_query_directly() -> None:
     world = real_world(1, 5, push_pull_interval_s=0.0, probe_interval_s=60.0)
     scripts = QueryResponders(world, lambda host, event: 0.01)

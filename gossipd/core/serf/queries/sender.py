@@ -137,6 +137,21 @@ class Queries:
         self._blobs = blobs
         self._running: dict[int, RunningQuery] = {}  # By Lamport time, which differs for each query of this node.
         self._selecting: deque[tuple[RunningQuery, Filters]] = deque()  # Those with unfiltered members.
+        # This node ignores queries up to the time in its snapshot. This is 0 once that time has been broadcast.
+        self._restored_ltime = clock.time - 1
+
+    def on_peer_clock(self, time: int, now: float) -> None:
+        """Advance all members' query clocks if a push/pull shows that this node would ignore a peer's next query.
+
+        That happens after a restart, if the others have missed the latest queries, or have restarted without recording
+        them. The push/pull itself advances only the clock of that peer.
+        """
+        if not 0 < time <= self._restored_ltime or self._config.protocol < QUERIES_SINCE:
+            return
+        local = self._memberlist.local
+        query = QueryMessage(self._restored_ltime, 0, local.addr, local.port, local.name, "", None, 0)
+        self._restored_ltime = 0
+        self._broadcast(replace(reminder_for(query), flags=0), now)
 
     def default_timeout_s(self) -> float:
         """Return the timeout of a query that sets none. It grows with the logarithm of the cluster's size."""
@@ -216,10 +231,13 @@ class Queries:
             # The broadcast is a query that no member passes. It advances all clocks, as the real one would have.
             query = replace(reminder_for(query), flags=0)
         self._responder.receive(query, now, out)
+        self._broadcast(query, now)
+        self._schedule_end_if_finished(query.ltime, running, now)
+
+    def _broadcast(self, query: QueryMessage, now: float) -> None:
         encoded = encode_query(query)
         self._queues.send(self._clock, encoded, now)
         self._queues.limit_query(encoded, query.timeout_ns, now)
-        self._schedule_end_if_finished(query.ltime, running, now)
 
     def _estimate_recipients(self, query: QueryMessage, members: list[Member]) -> int:
         """Estimate from a sample how many of `members` pass a query's tag filters."""
