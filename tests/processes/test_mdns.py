@@ -145,7 +145,9 @@ def test_a_node_whose_announcements_are_lost_finds_others_through_firewalls(lab,
     wait_until(lambda: discovered(ours, "--wait", "0")["links"], "it listens", FIND_S)
     assert not seen(ours, "--wait", "4")  # The announcements end after 3 s.
     net.unite()
-    wait_until(lambda: "theirs" in seen(ours, "--wait", "0"), "a periodic query is answered", FIND_S)
+    # Of two daemons, the one that asks first finds the other, which then leaves the queries from port 5353 to it.
+    askers = [ours, theirs] if other is Bridge.gossipd else [ours]
+    wait_until(lambda: any(seen(one, "--wait", "0") for one in askers), "a periodic query is answered", FIND_S)
     wait_until_all_alive(ours, theirs)
 
 
