@@ -65,9 +65,11 @@ def test_a_restart_that_takes_three_more_seconds_is_not_noticed(cluster):
     web1 = cluster.machines["web1"]
     web1.write("/etc/systemd/system/gossipd.service.d/slow.conf", "[Service]\nExecStartPre=/bin/sleep 3\n")
     web1.run("systemctl daemon-reload")
-    with unnoticed(cluster, "web1"):
-        web1.run("systemctl restart gossipd")
-    web1.run("rm -r /etc/systemd/system/gossipd.service.d; systemctl daemon-reload")
+    try:
+        with unnoticed(cluster, "web1"):
+            web1.run("systemctl restart gossipd")
+    finally:
+        web1.run("rm -r /etc/systemd/system/gossipd.service.d; systemctl daemon-reload")
 
 
 def test_an_upgrade_is_not_noticed_and_event_streams_resume(cluster, newer):
