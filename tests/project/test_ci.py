@@ -73,6 +73,13 @@ def test_a_test_that_fails_twice_fails_the_run(tmp_path, suite):
     assert set(SUITES) <= set(calls)
 
 
+def test_the_errors_of_a_second_try_are_at_the_end(tmp_path):
+    errors = ["___ test_a ___", "E   assert 4 == 0", "tests/a.py:7: AssertionError"]
+    output = "\n".join([*errors, summary("FAILED tests/a.py::test_a")])
+    status, lines, _ = run_ci(tmp_path, {"test-slow.first": output, "test-slow.second": output})
+    assert (status, lines[-3:]) == (1, errors)
+
+
 def test_a_suite_that_fails_without_naming_a_test_is_not_repeated(tmp_path):
     status, lines, calls = run_ci(tmp_path, {"test-debian.first": "Terminated\n"})
     assert (status, calls) == (1, ["check", *SUITES])
