@@ -164,7 +164,7 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
             "dead_node_reclaim_s",
             _DELAY,
             'How long after a member fails a node at another address may take over its name. With "0s", the name '
-            "cannot be taken over.",
+            "stays reserved for gossip_to_the_dead and up to one round of probes.",
         ),
         "eager": _swim("eager", Boolean(), "Send a new broadcast immediately instead of in the next gossip round."),
         "eager_delays": _swim(

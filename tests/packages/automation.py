@@ -349,13 +349,9 @@ def check_replacement(site: Site, image: Path) -> None:
     passed("a machine with the name and address of a failed one takes its place")
 
     site.lose("web4")
-    moved = site.launch("web4", "spare2", site.user_data(), [image])
-    web1.wait("gossipctl status | grep 'another machine uses this name'", WITHIN_S)
-    assert finish(moved, "gossipctl status --wait 5s --members 2")[0]
-    web1.run("gossipctl forget web4")
-    require_cloud_init(moved)
+    require_cloud_init(site.launch("web4", "spare2", site.user_data(), [image]))
     site.require_members(*WEBS, "web4")
-    passed("with only the name of a failed one, it joins after forget")
+    passed("with only the name of a failed one, it joins when the name is free")
 
     site.lose("web4")
     require_cloud_init(site.launch("web4", "spare3", site.user_data_with_invitation()))

@@ -48,7 +48,7 @@ class RecordingDelegate:
     def on_update(self, member: Member, now: float, out: list[Effect]) -> None:
         self.events.append(f"update {member.name}")
 
-    def on_old_record(self, known: Alive, now: float, out: list[Effect]) -> bool:
+    def on_old_record(self, known: Alive, now: float, out: list[Effect], is_dead: bool = False) -> bool:
         return False
 
     def on_conflict(self, existing: Member, other: Alive, now: float, out: list[Effect]) -> None:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from gossipd.core.commands import AdoptCluster
 from gossipd.core.effects import Effect, Reply
 from gossipd.core.events import MEMBER_JOIN
+from gossipd.core.serf.members.address_change import AddressChange
 from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.queries.keys import Keys
@@ -32,6 +33,7 @@ class Adoption:
     _join_buffer: JoinEventBuffer
     _snapshot: Snapshot
     _restored: RestoredState
+    _address_change: AddressChange
 
     def adopt_key(self, key: bytes, id: int, now: float, out: list[Effect]) -> None:
         """Make `key` the primary key. If it is the first key of a node that is alone, a new cluster begins."""
@@ -59,6 +61,7 @@ class Adoption:
                     self._snapshot.record_invitation(command.cluster)
                 self._snapshot.record_member(MEMBER_JOIN, command.peer, command.address)
                 self._rejoiner.add(command.peer, command.address, now)
+                self._address_change.on_invited(now)
             out.append(Reply(id, error=failure))
 
         self._keys.replace(lambda: command.keys, on_saved, now, out)

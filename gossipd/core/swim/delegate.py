@@ -47,10 +47,10 @@ class Delegate(Protocol):
     def on_conflict(self, existing: Member, other: Alive, now: float, out: list[Effect]) -> None:
         """Handle the alive message `other`, which claims the name of the member `existing` for a different address."""
 
-    def on_old_record(self, known: Alive, now: float, out: list[Effect]) -> bool:
+    def on_old_record(self, known: Alive, now: float, out: list[Effect], is_dead: bool = False) -> bool:
         """Handle a peer's record of this node that has another address, or the same address in its other form.
 
-        The record comes from a push/pull that this node started, and the peer may consider it alive or dead. Return
+        The record comes from a push/pull that this node started, and `is_dead` is the peer's view of it. Return
         False if the address is not a former one of this node; the record is then treated like any other claim.
         """
 

@@ -15,7 +15,7 @@ import trio.testing
 from gossipd.config.schema import Config, DiscoverySection, EncryptionSection, ExplicitValue, JoinSection
 from gossipd.config.source import SideFileSource
 from gossipd.core.addresses import Address
-from gossipd.core.commands import Join, Leave
+from gossipd.core.commands import AdoptKey, Forget, Join, Leave
 from gossipd.core.effects import Effect, Reply
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.invitations import SAME_NAME_S
@@ -776,3 +776,51 @@ async def test_an_inviter_that_is_gone_after_its_first_reply_is_still_joined():
     async with started(2) as (one, two):
         two.connect = connect
         assert (await two.accept((await one.invite())["Line"]))["Members"] == 2
+
+
+async def replace_n3(start: Start, after_s: float) -> list[Machine]:
+    """Return n1 and n2 `after_s` after the failure of n3, and a new machine with its name at 127.0.0.4."""
+    one, two, three = start(1), start(2), start(3)
+    await trio.sleep(1)
+    for machine in two, three:
+        await machine.accept((await one.invite())["Line"])
+    new = start(4, name="n3")
+    await trio.sleep(5)
+    three.kill()
+    with trio.fail_after(30):
+        while one.sees()["n3"] != "failed":
+            await trio.sleep(0.1)
+    await trio.sleep(after_s)
+    return [one, two, new]
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+@pytest.mark.parametrize("after_s", [0, 10, 29, 60])
+@in_virtual_time
+async def test_an_invitee_takes_the_place_of_a_failed_member_at_another_address(after_s, is_forgotten):
+    async with machines() as start:
+        one, _, new = cluster = await replace_n3(start, after_s)
+        if is_forgotten:
+            await one.engine.run_command(Forget("n3"))
+        result = await new.accept((await one.invite())["Line"])
+        assert isinstance(result, dict), result
+        await trio.sleep(5)
+        assert [machine.sees() for machine in cluster] == [alive(1, 2, 3)] * 3
+        assert {machine.engine.node.member("n3").address for machine in cluster} == {new.address}
+        assert not any(machine.engine.node.troubles({}, trio.current_time()) for machine in cluster)
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+@in_virtual_time
+async def test_without_an_invitation_a_replacement_is_listed_when_the_name_is_free(is_forgotten):
+    async with machines() as start:
+        one, _, new = cluster = await replace_n3(start, 1)
+        await new.engine.run_command(AdoptKey(one.keys[0]))
+        await new.engine.run_command(Join([one.address]))
+        if is_forgotten:
+            await one.engine.run_command(Forget("n3"))
+        await trio.sleep(10)
+        assert one.sees().get("n3") != "alive"
+        assert "hostnamectl" not in str(one.engine.node.troubles({}, trio.current_time()))
+        await trio.sleep(80)
+        assert [machine.sees() for machine in cluster] == [alive(1, 2, 3)] * 3

@@ -221,7 +221,7 @@ def test_a_peer_that_dials_cannot_decide_the_incarnation_of_the_member_at_its_ad
 )
 def test_a_requested_record_of_this_node_at_another_address_is_offered_to_the_delegate(listed, dialled_us, offered):
     bench, records = SyncBench(), []
-    bench.delegate.on_old_record = lambda known, now, out: records.append(known) or True
+    bench.delegate.on_old_record = lambda known, now, out, is_dead: records.append(known) or True
     if dialled_us:
         bench.push_pulls.respond(PushPull(False, [listed]), NON_MEMBER, 1.0, bench.out)
     else:

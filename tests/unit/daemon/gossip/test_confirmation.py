@@ -234,6 +234,14 @@ async def test_another_port_of_the_same_host_is_neither_the_peer_nor_this_node()
     )
 
 
+@pytest.mark.parametrize("state", [ALIVE, DEAD])
+@in_virtual_time
+async def test_only_the_name_of_a_failed_member_is_worth_waiting_for(state):
+    joiner = Joiner(result(1))
+    joiner.hears(1, entry(1), entry(8, state, name="n9"))
+    assert (await joiner.confirmation.failure()).endswith("try again in a minute") is (state == DEAD)
+
+
 @in_virtual_time
 async def test_the_advice_names_the_port_of_the_side_that_is_not_reached():
     for passed, advice in (("ping", "Open or forward port 7950 "), ("", "On n1, open port 7946 ")):

@@ -14,6 +14,7 @@ from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.members.address_change import (
     FORMER_MAX,
+    INVITED_S,
     PINGS,
     RENAMED_PAUSE_S,
     SILENCE_VALID_S,
@@ -336,3 +337,15 @@ def test_all_old_names_leave_but_not_those_of_other_nodes_on_the_same_host():
     bench.member_joins("a")
     bench.run_until(bench.now + RENAMED_PAUSE_S)
     assert sorted(decode(message).node for message in bench.drain_broadcasts()) == ["old", "older"]
+
+
+@pytest.mark.parametrize(
+    ("is_dead", "responds", "after_s", "leaves"),
+    [(True, False, INVITED_S - 1, 1), (True, False, INVITED_S, 0), (True, True, 0, 0), (False, False, 0, 0)],
+)
+def test_a_new_invitee_takes_over_only_a_failed_and_silent_member(bench, is_dead, responds, after_s, leaves):
+    bench.serf.address_change.on_invited(bench.now)
+    bench.run_until(bench.now + after_s)
+    bench.memberlist.acks_pings = responds
+    bench.serf.on_old_record(Alive(7, "me", pack_ip("10.0.0.8"), 7946, b"", VERSIONS), bench.now, bench.out, is_dead)
+    assert bench.count_leaves() == leaves
