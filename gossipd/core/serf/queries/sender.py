@@ -137,20 +137,18 @@ class Queries:
         self._blobs = blobs
         self._running: dict[int, RunningQuery] = {}  # By Lamport time, which differs for each query of this node.
         self._selecting: deque[tuple[RunningQuery, Filters]] = deque()  # Those with unfiltered members.
-        # This node ignores queries up to the time in its snapshot. This is 0 once that time has been broadcast.
-        self._restored_ltime = clock.time - 1
+        self._restored_ltime = clock.time - 1  # This node ignores queries up to this time, which its snapshot has.
 
     def on_peer_clock(self, time: int, now: float) -> None:
         """Advance all members' query clocks if a push/pull shows that this node would ignore a peer's next query.
 
         That happens after a restart, if the others have missed the latest queries, or have restarted without recording
-        them. The push/pull itself advances only the clock of that peer.
+        them. The push/pull itself advances only the clock of that peer, so this broadcasts a query that no node passes.
         """
         if not 0 < time <= self._restored_ltime or self._config.protocol < QUERIES_SINCE:
             return
         local = self._memberlist.local
         query = QueryMessage(self._restored_ltime, 0, local.addr, local.port, local.name, "", None, 0)
-        self._restored_ltime = 0
         self._broadcast(replace(reminder_for(query), flags=0), now)
 
     def default_timeout_s(self) -> float:

@@ -509,3 +509,12 @@ def test_commands_that_wait_for_their_broadcasts_at_the_same_time_end_independen
     bench.drain_broadcasts()
     bench.run_until(bench.now)
     assert bench.replies() == [Reply(3)]
+
+
+def test_each_peer_whose_queries_would_be_ignored_causes_the_same_broadcast():
+    bench = with_peer(restored=RestoredState(query_clock=30))
+    bench.memberlist.queued.clear()
+    for time in (0, 1, 30, 31):
+        bench.serf.queries.on_peer_clock(time, bench.now)
+    first, second = (message for _, message, _ in bench.memberlist.queued)
+    assert first == second and decode(first).ltime == 30
