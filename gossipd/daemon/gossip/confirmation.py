@@ -136,7 +136,7 @@ class Confirmation:
         node = self._engine.node
         own = format_address(node.address)
         if self._listed_at and self._is_listed_elsewhere:
-            retry = ". If this one replaces it, try again in a minute" if self._is_listed_as_failed else ""
+            retry = ". If this one replaces it, try again later" if self._is_listed_as_failed else ""
             return (
                 f"the cluster lists {node.name} at {format_address(self._listed_at)}, not at {own}. "
                 f"If that is another machine, change node.name on this one{retry}"

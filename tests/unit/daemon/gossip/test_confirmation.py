@@ -239,7 +239,7 @@ async def test_another_port_of_the_same_host_is_neither_the_peer_nor_this_node()
 async def test_only_the_name_of_a_failed_member_is_worth_waiting_for(state):
     joiner = Joiner(result(1))
     joiner.hears(1, entry(1), entry(8, state, name="n9"))
-    assert (await joiner.confirmation.failure()).endswith("try again in a minute") is (state == DEAD)
+    assert (await joiner.confirmation.failure()).endswith("try again later") is (state == DEAD)
 
 
 @in_virtual_time
