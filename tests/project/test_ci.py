@@ -91,7 +91,7 @@ def test_a_suite_that_runs_out_of_time_is_reported_as_such(tmp_path):
     (tmp_path / "timeout").chmod(0o755)
     status, lines, calls = run_ci(tmp_path, {"test-slow.first": summary("FAILED tests/a.py::test_a")})
     assert (status, calls) == (1, ["check", *SUITES])
-    assert lines[-1] == "make test-slow: stopped after 26 minutes, and was not repeated"
+    assert lines[-1] == "make test-slow: stopped after 30 minutes, and was not repeated"
 
 
 def test_a_failed_check_fails_the_run_after_all_suites_have_run(tmp_path):
