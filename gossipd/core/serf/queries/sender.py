@@ -137,19 +137,19 @@ class Queries:
         self._blobs = blobs
         self._running: dict[int, RunningQuery] = {}  # By Lamport time, which differs for each query of this node.
         self._selecting: deque[tuple[RunningQuery, Filters]] = deque()  # Those with unfiltered members.
-        self._restored_ltime = clock.time - 1  # This node ignores queries up to this time, which its snapshot has.
 
     def on_peer_clock(self, time: int, now: float) -> None:
         """Advance all members' query clocks if a push/pull shows that this node would ignore a peer's next query.
 
         That happens after a restart, if the others have missed the latest queries, or have restarted without recording
-        them. The push/pull itself advances only the clock of that peer, so this broadcasts a query that no node passes.
+        them. The push/pull itself advances only the clock of that peer.
         """
-        if not 0 < time <= self._restored_ltime or self._config.protocol < QUERIES_SINCE:
+        minimum = self._responder.recent.minimum
+        if not 0 < time < minimum or self._config.protocol < QUERIES_SINCE:
             return
         local = self._memberlist.local
-        query = QueryMessage(self._restored_ltime, 0, local.addr, local.port, local.name, "", None, 0)
-        self._broadcast(replace(reminder_for(query), flags=0), now)
+        query = QueryMessage(minimum - 1, 0, local.addr, local.port, local.name, "", None, 0)
+        self._broadcast(_clock_update_for(query), now)
 
     def default_timeout_s(self) -> float:
         """Return the timeout of a query that sets none. It grows with the logarithm of the cluster's size."""
@@ -226,8 +226,7 @@ class Queries:
         if packed.is_split:
             if self._memberlist.config.name in request.nodes:
                 self._responder.receive(addressed_to(query, self._memberlist.config.name, 0.0), now, out)
-            # The broadcast is a query that no member passes. It advances all clocks, as the real one would have.
-            query = replace(reminder_for(query), flags=0)
+            query = _clock_update_for(query)
         self._responder.receive(query, now, out)
         self._broadcast(query, now)
         self._schedule_end_if_finished(query.ltime, running, now)
@@ -449,3 +448,8 @@ class Queries:
 def _can_respond(member: Member) -> bool:
     """Return True if a member is alive, or is leaving and still up. A leaving member responds until it has left."""
     return member.status is ALIVE or (member.status is LEAVING and member.is_up)
+
+
+def _clock_update_for(query: QueryMessage) -> QueryMessage:
+    """Return a query that no member passes. Its broadcast advances all clocks, as that of `query` would."""
+    return replace(reminder_for(query), flags=0)
