@@ -146,8 +146,10 @@ def test_a_node_whose_announcements_are_lost_finds_others_through_firewalls(lab,
     assert not seen(ours, "--wait", "4")  # The announcements end after 3 s.
     net.unite()
     # Of two daemons, the one that asks first finds the other, which then leaves the queries from port 5353 to it.
-    askers = [ours, theirs] if other is Bridge.gossipd else [ours]
-    wait_until(lambda: any(seen(one, "--wait", "0") for one in askers), "a periodic query is answered", FIND_S)
+    pairs = [(ours, "theirs"), (theirs, "ours")] if other is Bridge.gossipd else [(ours, "theirs")]
+    wait_until(
+        lambda: any(name in seen(asker, "--wait", "0") for asker, name in pairs), "a periodic query is answered", FIND_S
+    )
     wait_until_all_alive(ours, theirs)
 
 

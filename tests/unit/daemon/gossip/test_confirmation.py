@@ -70,8 +70,7 @@ async def test_members_of_the_former_cluster_do_not_confirm_a_join():
 @in_virtual_time
 async def test_a_name_that_is_taken_is_reported():
     async with machines() as start:
-        _, two, namesake = start(1), start(2), start(3)
-        namesake.engine.node.config.swim.name = "n2"
+        _, two, namesake = start(1), start(2), start(3, name="n2")
         await trio.sleep(1)
         assert await join(two, "127.0.0.1") == 1
         error = await join(namesake, "127.0.0.1")
