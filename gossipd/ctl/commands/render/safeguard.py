@@ -33,7 +33,9 @@ EARLIER_SUFFIX = "service-name"  # Earlier versions recorded only the name of th
 TAG_LENGTH_MIN = 4  # A shorter value, such as a number, may be in a text by chance, and so identifies no server.
 ON_PURPOSE = "to allow that, run it once with --allow-empty"
 
-_VOLATILE = dict.fromkeys(("since", "rtt_ms", "incarnation", "state", "reason"))  # These are not worth a new record.
+_VOLATILE = dict.fromkeys(
+    ("since", "rtt_ms", "incarnation", "state", "reason")
+)  # These count only if the text changes.
 
 
 class Safeguard:
@@ -67,9 +69,10 @@ class Safeguard:
     def record(self, text: str) -> None:
         """Record the members of the installed `text`, if it depends on them. Raises Rejected or OSError."""
         members = self._selection.records
+        is_same = [member | _VOLATILE for member in members] == [member | _VOLATILE for member in self._recorded]
         if text == self._fixed_text:
             replace_state_file(self._record_path, None)
-        elif [member | _VOLATILE for member in members] != [member | _VOLATILE for member in self._recorded]:
+        elif text != self._before or not is_same:
             replace_state_file(self._record_path, json.dumps(members).encode(), mode=0o600)
         replace_state_file(self._earlier_path, None)
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from gossipd.ctl.commands.members.command import member_json
+from gossipd.ctl.commands.render import selection
 from gossipd.ctl.commands.render.safeguard import TAG_LENGTH_MIN
 from gossipd.model.left_out import TEXT_LENGTH_MAX, read_left_out
 from tests.unit.daemon.rpc.fakes import a_member
@@ -177,3 +179,10 @@ def test_a_handler_reports_who_is_left_out_and_whether_to_try_again(render, memb
     members[0] = a_member("web1", 1, tags=WEB | {"x": " " * 400})
     names, reason, may_pass_later = read_left_out(render(each(" {{ m.tags.x }}"))[1].encode())
     assert (names, len(reason), may_pass_later) == ("web1", TEXT_LENGTH_MAX, False)
+
+
+def test_a_list_of_suspects_becomes_empty_again(render, monkeypatch):
+    template = "# {{ members | length }} members\n" + each(condition="m.state == 'suspect'")
+    for state, names in ("alive", ""), ("suspect", "lb\n" + ALL), ("alive", ""):
+        monkeypatch.setattr(selection, "member_json", lambda one, state=state: member_json(one) | {"state": state})
+        assert render(template) == (0, "", "# 4 members\n" + names)
