@@ -51,11 +51,17 @@ def parse_duration(text: str, *, require_unit: bool = False) -> float | None:
             return round(total_s, _DECIMALS) if total_s < float("inf") else None
 
 
-def continues_duration(value: str, word: str) -> bool:
-    """Return True if `word` reads as the rest of the duration `value`, as in "2" "min" or "1h" "30m"."""
+def continues_duration(value: str, word: str, limit_s: float = float("inf")) -> bool:
+    """Return True if `word` reads as the rest of the duration `value`, as in "2" "min" or "1h" "30m".
+
+    A word is not a unit if it would make the duration `limit_s` or longer.
+    """
     word = word.lower().removesuffix(".").replace("milli", "m")
     if value[-1:].isdigit():
-        return _UNITS_S.get(word, 0) >= _UNITS_S["ms"]  # "us" and "ns" are more likely to be names
+        if _UNITS_S.get(word, 0) < _UNITS_S["ms"]:  # "us" and "ns" are more likely to be names
+            return False
+        total_s = parse_duration(value + word)
+        return total_s < limit_s if total_s else word in _SECOND_NAMES
     last_unit = value[len(value.rstrip(_UNIT_LETTERS)) :]
     return 0 < (parse_duration(word, require_unit=True) or 0) < _UNITS_S.get(last_unit, 0)
 

@@ -19,6 +19,8 @@ Values = dict[str, str | bool | list[str]]
 
 TIMEOUT_MIN_S = 0.001  # a time limit of 0 would mean that there is none
 DURATION_MAX_S = 1e9  # about 31 years; longer durations overflow the system's timers
+# Nobody means durations as long as these, so in `query report --timeout 5 day`, the last word is the payload.
+IMPLAUSIBLE_S = {"timeout": 86_400.0, "wait": 86_400.0, "pause": 3 * 86_400.0}
 
 # These commands send the signed query exec.
 EXEC_COMMANDS = ("exec", "copy", "cancel")
@@ -47,9 +49,10 @@ class Arguments:
 
     `command` is None if no command was given. `words` holds the positional arguments, and `values` the options by
     `Option.key`. Warnings are collected in `warnings`, and also passed to `on_warning` unless that is None.
+    `has_literal_words` is True if the last of the `words` came after `--`.
     """
 
-    __slots__ = ("command", "words", "values", "warnings", "_on_warning")
+    __slots__ = ("command", "words", "has_literal_words", "values", "warnings", "_on_warning")
 
     def __init__(
         self,
@@ -60,6 +63,7 @@ class Arguments:
     ) -> None:
         self.command = command
         self.words = words
+        self.has_literal_words = False
         self.values = values
         self.warnings: list[str] = []
         self._on_warning = on_warning
@@ -116,6 +120,11 @@ class Arguments:
         from gossipd.model.durations import parse_duration
 
         value_s = parse_duration(text, require_unit=require_unit)
+        # "1h30" may be meant as 90 minutes. A time limit that ends early does no harm, unlike a delay that does.
+        is_delay = key == "pause" or (self.name, key) == ("drain", "wait")
+        if value_s is None and not (require_unit or is_delay) and text[-1].isdigit():
+            if value_s := parse_duration(f"{text}s"):
+                self.warn(f"option --{key}: the last number of {text!r} has no unit, and counts as seconds")
         if value_s is None:
             error = f"is not a duration{' with a unit,' if require_unit else ''} such as 90s, 5m, 1h30m or 2d"
         elif value_s < minimum:
@@ -250,6 +259,7 @@ def parse(argv: list[str], on_warning: Callable[[str, str], None] | None = None)
                 after_options.append((previous_option, word))
     words_before_separator = arguments.words
     arguments.words = words_before_separator + literal
+    arguments.has_literal_words = bool(literal)
     if not arguments.flag("help") and not arguments.flag("version"):
         _reject_mangled([*words_before_separator, *arguments.texts("node"), *arguments.texts("tag")], known, arguments)
         if arguments.command is None or len(arguments.words) > arguments.command.min_arguments:
@@ -267,7 +277,7 @@ def _reject_split_value(option: Option, word: str, arguments: Arguments) -> None
     if option.metavar in ("DURATION", "TIME"):
         from gossipd.model.durations import continues_duration
 
-        is_split = continues_duration(arguments.text(option.key), word)
+        is_split = continues_duration(arguments.text(option.key), word, IMPLAUSIBLE_S.get(option.key, DURATION_MAX_S))
     else:
         is_split = option.metavar == "N" and word in ("%", "percent")
     if is_split:

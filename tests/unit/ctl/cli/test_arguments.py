@@ -171,6 +171,7 @@ def test_a_warning_is_reported_once_with_its_command_apart():
         *(f"query deploy --batch 1 --pause {value}" for value in ("2 min", "1.5 Hours", "1m 30s", "1h30 m", "2 min.")),
         *("query --timeout=500 milliseconds deploy", "query deploy --batch 25 %", "drain --wait 2 m"),
         *("--timeout 5 s members", "exec --timeout 2 min -- true", "forget --failed-for 1d 12h"),
+        *("query a --timeout 23 hours", "query a --pause 1 day", "forget --failed-for 5 weeks"),
     ],
 )
 def test_a_value_that_a_space_has_split_is_refused(line):
@@ -188,7 +189,21 @@ def test_a_value_that_a_space_has_split_is_refused(line):
         "a --timeout 1m 42",
         "a --timeout 2 m1",
         "a --timeout 2 us",
+        *("a --timeout 5 day", "a --timeout 1 d", "a --timeout 24 hour", "a --wait 30 Month", "a --pause 3 day"),
+        *("a --pause 0 day", "a --pause 1 week", "a --timeout 5 y"),
     ],
 )
 def test_any_other_word_after_a_duration_is_an_argument(line):
     assert parse(["query", *line.split()]).words[-1] == line.split()[-1]
+
+
+@pytest.mark.parametrize(("command", "key"), [("query a", "timeout"), ("status", "wait"), ("invite", "ttl")])
+def test_a_time_limit_that_lacks_its_last_unit_gets_a_warning(command, key):
+    arguments = parse([*command.split(), f"--{key}=1h30"])
+    assert (arguments.seconds(key, 0), len(arguments.warnings)) == (3630, 1)
+
+
+@pytest.mark.parametrize(("command", "key"), [("query a", "pause"), ("drain", "wait")])
+def test_a_delay_that_lacks_its_last_unit_is_refused(command, key):
+    with pytest.raises(UsageError):
+        parse([*command.split(), f"--{key}=1h30"]).seconds(key, 0)
