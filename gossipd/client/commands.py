@@ -16,7 +16,7 @@ from gossipd.client.operations.query_sender import KEY_VARIABLE, QuerySender, Re
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.rolling import run_in_batches
 from gossipd.client.operations.signing_errors import SigningError
-from gossipd.client.operations.targets import Targets, excludes_nobody
+from gossipd.client.operations.targets import Targets
 from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, find_script_error
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.text import to_bytes
@@ -143,11 +143,12 @@ def _select(client: Client, nodes: Iterable[str] | None, excluded: set[str], tag
     names = [] if nodes is None else _names(nodes)
     if nodes is not None and not names:
         raise ValueError("nodes is empty; for all members, pass None")
-    members = client.members(unlisted=True)
+    targets = Targets(client, names, tags, excluded=excluded)
+    untagged = targets.selected_by_accident()
+    missing_tags = {untagged.get(name) for name in targets.alive}
     for tag, expression in tags.items():
-        if not expression or excludes_nobody(tag, expression, members):
+        if not expression or tag in missing_tags:
             raise ValueError(f"tags: {expression!r} also selects the members without {tag!r}; write '.+' or '^$'")
-    targets = Targets(client, names, tags, excluded=excluded, members=members)
     if unknown := excluded - targets.member_names:
         raise ValueError(f"exclude: no member is named {min(unknown)!r}")
     if targets.filter_error:

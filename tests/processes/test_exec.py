@@ -14,6 +14,7 @@ import pytest
 from gossipd.client.commands import run_command
 from tests.processes import test_rolling
 from tests.processes.test_rolling import start_members
+from tests.support.paths import ROOT
 from tests.support.processes import GOSSIPCTL, WAIT_S, wait_until
 
 pytestmark = pytest.mark.slow
@@ -116,3 +117,18 @@ def test_a_program_gets_each_members_result_at_once_and_in_batches(lab, example,
         "web2": ("failed", 1, data),
         "web3": ("not_asked", None, b""),
     }
+
+
+@pytest.mark.parametrize(
+    "line", ["sh deploy <hosts", "cat hosts | sh deploy", 'bash -c "$(cat deploy)" <hosts; exit $?']
+)
+def test_inherited_input_stops_only_a_command_that_would_store_it(lab, example, line):
+    lb, _ = start_members(lab, example, ("web1",))
+    (hosts := lab.directory / "hosts").write_text("web1\n")
+
+    def deploy(script):
+        words = [*GOSSIPCTL, "exec", f"--rpc-socket={lb.socket}", "--node=web1", "--", script]
+        (lab.directory / "deploy").write_text(shlex.join(["env", f"PYTHONPATH={ROOT}", *words]))
+        return subprocess.call(["bash", "-c", line], cwd=lab.directory, timeout=WAIT_S)
+
+    assert (deploy("cat >hosts"), deploy("echo ran >>hosts"), hosts.read_text()) == (2, 0, "web1\nran\n")

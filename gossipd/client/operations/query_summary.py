@@ -33,6 +33,7 @@ class QuerySummary:
         self.not_asked: list[str] = []  # belongs to a batch that was not sent
         self.missed: list[str] = []  # those of `not_alive` without which the query has not done its job
         self.not_back: list[Unready] = []  # the members that a rolling run has not seen ready when it ended
+        self.needs_force = False  # whether a forced run would not have waited for those that are not back
         self.is_wait_over = False  # whether they have used up the time that the run waits for them
         self.signing_key: SigningKey | None = None
         self.interruption: KeyboardInterrupt | GossipdError | None = None  # what has ended the query early

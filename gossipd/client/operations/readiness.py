@@ -73,6 +73,7 @@ class Readiness:
         self._wait_s = plan.wait_s
         self._report = report
         self._expected: dict[str, set[str]] = {name: set() for name in names}
+        self._seen_up: set[tuple[str, str]] = set()  # each member and service that was up before the script ran there
         self._to_come = set(names)  # the members whose batch has not begun
         self._at_stake: set[str] = set()  # the services that those have up
         self._members: dict[str, Member] = {}  # the member list at the latest poll
@@ -109,7 +110,9 @@ class Readiness:
     def _note_services_up(self, names: list[str]) -> None:
         """From now on, require the services that these members have up. Also note which ones are at stake."""
         for name in names:
-            self._expected[name] |= self._services_in(ServiceState.UP, name)
+            services = self._services_in(ServiceState.UP, name)
+            self._expected[name] |= services
+            self._seen_up.update((name, service) for service in services)
         if not self._plan.is_forced:
             self._at_stake = {service for name in self._to_come for service in self._services_in(ServiceState.UP, name)}
 
@@ -117,6 +120,14 @@ class Readiness:
         """From now on, require the services at stake that are down on these members, if their batch has begun."""
         for name in set(names) - self._to_come:
             self._expected[name] |= self._services_in(ServiceState.DOWN, name) & self._at_stake
+
+    def needs_force(self) -> bool:
+        """Return True if only instances that were out of use before the script hold the run up, as a standby does."""
+        return bool(self.unready) and all(
+            member.obstacle in (Obstacle.LAST_INSTANCE, Obstacle.SERVICES_NOT_UP)
+            and self._seen_up.isdisjoint((member.node, service) for service, _ in member.not_up)
+            for member in self.unready
+        )
 
     def drained_peers(self, batch: list[str]) -> set[str]:
         """Return the members of the run on which a service is drained whose last instances are in `batch`."""

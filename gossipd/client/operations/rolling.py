@@ -120,6 +120,7 @@ class _RollingRun:
         if self._readiness:
             summary.not_back = self._readiness.unready + self._unverified_members(self._readiness.unready)
             summary.is_wait_over = self._readiness.has_timed_out
+            summary.needs_force = self._readiness.needs_force()
         return summary
 
     def _prepare(self) -> None:

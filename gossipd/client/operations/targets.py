@@ -57,6 +57,7 @@ class Targets:
         self.tags = tags
         if members is None:
             members = client.members(unlisted=True)
+        self._members = members
         self.member_names = {member.name for member in members}
         wanted = set(nodes or self.member_names) - excluded
         members = [member for member in members if member.name in wanted]
@@ -72,6 +73,17 @@ class Targets:
         absent = [member for member in members if member.status != "alive"]
         self.not_alive = [member.name for member in absent] + self.unknown_names
         self.expected_back = [member.name for member in absent if not left_long_ago(member)]
+
+    def selected_by_accident(self) -> dict[str, str]:
+        """Return the selected members that lack a tag whose filter, such as .*, excludes nobody, each with that tag."""
+        selected = {*self.alive, *self.not_alive}
+        return {
+            member.name: tag
+            for tag, expression in self.tags.items()
+            if excludes_nobody(tag, expression, self._members)
+            for member in self._members
+            if member.name in selected and tag not in member.tags
+        }
 
     def require_known(self) -> None:
         """Raise UnknownTargets if there is a `filter_error`."""

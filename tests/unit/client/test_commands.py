@@ -65,3 +65,7 @@ def test_a_mistake_raises_an_error_and_sends_nothing(cluster, arguments, error):
     with pytest.raises(error):
         run_command(**{"command": "true"} | arguments)
     assert not cluster.sent
+
+
+def test_any_pattern_is_accepted_if_the_selected_members_have_the_tag(cluster):
+    assert list(run_command("true", tags={"role": ".*"}, exclude=["lb"])) == ["web1", "web2", "web3"]

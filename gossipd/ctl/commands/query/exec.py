@@ -9,8 +9,9 @@ from gossipd.client.calls import BODY_BYTES_MAX
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.commands.query import command
+from gossipd.ctl.commands.query.input_use import InputUse, find_input_use
 from gossipd.ctl.commands.query.options import QueryOptions
-from gossipd.ctl.commands.query.stray_input import StrayInput, find_stray_input, has_piped_data
+from gossipd.ctl.commands.query.stray_input import StrayInput, find_stray_input, has_piped_data, is_input_pending
 from gossipd.ctl.text.output import warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, find_script_error
@@ -38,15 +39,23 @@ def run(arguments: Arguments) -> int:
         )
     if is_script_misread(to_text(script)):
         arguments.warn(f"the script {REDIRECTION_WARNING}, or use bash")
-    stray = None if arguments.words == ["-"] or arguments.text("input") else find_stray_input()
-    if stray is StrayInput.CERTAIN:
-        raise UsageError(f"exec: unlike with ssh, the command would not get standard input; {INPUT_ADVICE}")
-    if stray is StrayInput.POSSIBLE:
-        arguments.warn(f"unlike with ssh, the command does not get standard input; {INPUT_ADVICE}")
+    stray = None if arguments.words == ["-"] or arguments.text("input") else _validate_standard_input(arguments, script)
     status = command.run_query(arguments, options, EXEC_QUERY, payload, typed_payload=script)
     if stray is StrayInput.NONE and has_piped_data():
         arguments.warn(f"the command did not get the data that has since arrived on standard input; {INPUT_ADVICE}")
     return status
+
+
+def _validate_standard_input(arguments: Arguments, script: bytes) -> StrayInput:
+    """Raise UsageError if the script would miss data on standard input, warn of other data, and return the finding."""
+    stray = find_stray_input()
+    if stray is not StrayInput.NONE or is_input_pending():
+        use = find_input_use(to_text(script))
+        if use is InputUse.STORES or (use is InputUse.UNKNOWN and stray is StrayInput.CERTAIN):
+            raise UsageError(f"exec: unlike with ssh, the command would not get standard input; {INPUT_ADVICE}")
+    if stray is not StrayInput.NONE:
+        arguments.warn(f"unlike with ssh, the command does not get standard input; {INPUT_ADVICE}")
+    return stray
 
 
 def _read_input(arguments: Arguments) -> bytes | None:

@@ -40,7 +40,7 @@ class NodeList:
         self.names = list(dict.fromkeys(self.names))
         # Other tools exclude a member with !web2, -web2 and the like. Skipping such a word would run the script there.
         if len(self.names) > 1 or any("!" in name for name in self.unmatched):
-            self._reject([name for name in self.unmatched if not _could_be_host(name)])
+            self._reject([name for name in self.unmatched if self._could_exclude(name)])
 
     def _add_value(self, text: str) -> None:
         if text in self._known:
@@ -54,9 +54,11 @@ class NodeList:
                 if words != [line] and self._names_a_member(line):
                     words = [line]
                 count = len(self.unmatched)
+                start = len(self.names)
                 for word in words:
                     self._add_names(expand(word))
-                if len(words) > 1:  # in "web* and not web2", each word could be a name
+                # In "web* and not web2", each word could be a name.
+                if len(words) > 1 and not self._known.isdisjoint(self.names[start:]):
                     self._reject(self.unmatched[count:])
 
     def _names_a_member(self, text: str) -> bool:
@@ -91,6 +93,13 @@ class NodeList:
         if self._wildcard_count > WILDCARD_NAMES_MAX:
             raise RangeError(f"it stands for more than {WILDCARD_NAMES_MAX} names with wildcards")
         return sorted(fnmatch.filter(self._known, name.replace("[", "[[]")))
+
+    def _could_exclude(self, name: str) -> bool:
+        """Return True if an unknown name could be an operator, or the name of a member with one, unlike `app@old`."""
+        if _could_be_host(name):
+            return False
+        is_operator = name.isalpha() or not (name[:1] + name[-1:]).isalnum() or any(sign in name for sign in "!&^*?")
+        return is_operator or name.endswith(tuple(self._known))
 
     def _reject(self, unknown: list[str]) -> None:
         """Raise UsageError if there are `unknown` names, which may be the operators of another tool."""

@@ -43,6 +43,10 @@ REPEATED_OPTIONS = (
 )
 REPEATED_FLAGS = ("sign", "require_handler", "force", "keep_order", "follow", "allow_private")
 FILTERS = ("tag", "service", "exclude")
+STANDBY_NOTE = (
+    "note: if an earlier deploy has broken the service, repair it first, because going on may take its last server "
+    "down. If it is meant to be down, as on a standby, finish the run with:"
+)
 
 
 class StoppedRun:
@@ -55,11 +59,14 @@ class StoppedRun:
         self._summary = summary
         self._wait_s = options.plan.wait_s
 
-    def report(self, payload: bytes | None, member_names: set[str], typed_order: Sequence[str] = ()) -> None:
+    def report(
+        self, payload: bytes | None, member_names: set[str], typed_order: Sequence[str] = (), needs_force: bool = False
+    ) -> None:
         """Print the reason and the command that resumes the run, unless the run is complete.
 
         The command selects only members that are not known to have succeeded, and by name alone, because the script
-        may have changed their tags. It is the end of a line, so that it can be copied.
+        may have changed their tags. It is the end of a line, so that it can be copied. With `needs_force`, a second
+        command for a standby precedes it.
         """
         summary = self._summary
         remaining = summary.unsuccessful(self._options.requires_handler) + summary.missed + summary.not_asked
@@ -70,6 +77,8 @@ class StoppedRun:
         if remaining:
             self._log(remaining, payload, member_names)
             self._warn_before_resuming(set(remaining), payload)
+            if needs_force:
+                warn_verbatim(STANDBY_NOTE, self._command(remaining, payload, member_names, "--force"))
             command = self._command(remaining, payload, member_names)
             warn_verbatim(f"stopped: {self._reason()}. To resume:", command)
             size = terminal_size(sys.stderr)
@@ -150,11 +159,11 @@ class StoppedRun:
         if path not in ("", os.devnull) and not os.path.isfile(os.path.expanduser(path)):
             warn("note: give the command below the same data again, through its --input")
 
-    def _command(self, nodes: list[str], payload: bytes | None, member_names: set[str]) -> str:
+    def _command(self, nodes: list[str], payload: bytes | None, member_names: set[str], *flags: str) -> str:
         """Return a shell command line that repeats this query for the members in `nodes` only."""
         arguments = self._arguments
         options = self._options
-        words = ["gossipctl", arguments.name, *_repeat_options(arguments, REPEATED_OPTIONS)]
+        words = ["gossipctl", arguments.name, *_repeat_options(arguments, REPEATED_OPTIONS), *flags]
         if arguments.text("output") not in ("", FOLD if options.is_exec else ""):
             words += ["--output", arguments.text("output")]
         words += [f"--{key.replace('_', '-')}" for key in REPEATED_FLAGS if arguments.flag(key)]

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from gossipd.client.blocking import Client, Member
-from gossipd.client.operations.targets import Targets, excludes_nobody
+from gossipd.client.blocking import Client
+from gossipd.client.operations.targets import Targets
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.query.nodes import NodeList
 from gossipd.ctl.commands.query.options import QueryOptions
@@ -15,18 +15,18 @@ def select_targets(arguments: Arguments, options: QueryOptions, client: Client) 
     """Return the selected members, with a warning for each probable mistake. Raises UsageError or ClientError."""
     members = client.members(unlisted=True)
     known = {member.name for member in members}
-    if options.is_exec:
-        _reject_useless_filters(options.tags, members)
     included = NodeList("--node", arguments.texts("node"), known)
     excluded = NodeList("--exclude", arguments.texts("exclude"), known)
     if excluded.unmatched:  # the member that was meant would run the script
         unknown = names_in_sentence(excluded.unmatched)
         raise UsageError(f"option --exclude: no member is named {unknown}{_suggest(excluded.unmatched, known)}")
-    if not options.is_exec and arguments.words[1:] and (included.names or excluded.names):
-        _reject_exclusion_as_payload(arguments.words[1], known, excluded.names)
     targets = Targets(
         client, included.names, options.tags, excluded=set(excluded.names), named=included.named, members=members
     )
+    if options.is_exec:
+        _reject_untagged_members(targets)
+    elif arguments.words[1:] and not arguments.has_literal_words and (included.names or excluded.names):
+        _reject_exclusion_as_payload(arguments.words[1], targets.alive, excluded.names)
     if targets.filter_error and (excluded.names or arguments.flag("dry_run")):
         raise UsageError(f"option --tag: cannot determine which members match: {targets.filter_error}")
     with Progress(None):
@@ -36,29 +36,31 @@ def select_targets(arguments: Arguments, options: QueryOptions, client: Client) 
     return targets
 
 
-def _reject_exclusion_as_payload(payload: str, known: set[str], excluded: list[str]) -> None:
+def _reject_exclusion_as_payload(payload: str, selected: list[str], excluded: list[str]) -> None:
     """Raise UsageError if the shell has split a list, as in `--exclude web1 web2` or `--node 'web*' !web2`."""
     name = payload.removeprefix("!")
-    if name in known and name not in excluded and (excluded or name != payload):
+    if name in selected and (excluded or name != payload):
         raise UsageError(
-            f"{payload!r} would be the payload; if it is, give it on standard input. To leave members out, write",
+            f"{payload!r} would be the payload; if it is, write -- before it. To leave members out, write",
             "--exclude NAME,NAME",
         )
 
 
-def _reject_useless_filters(tags: dict[str, str], members: list[Member]) -> None:
-    for tag, expression in tags.items():
-        if excludes_nobody(tag, expression, members):
-            from shlex import quote
+def _reject_untagged_members(targets: Targets) -> None:
+    """Raise UsageError if a filter such as role=.* would run the command on a member without the tag."""
+    untagged = targets.selected_by_accident()
+    if names := [name for name in targets.alive if name in untagged]:
+        from shlex import quote
 
-            from gossipd.model.services.tags import SERVICE_PREFIX
+        from gossipd.model.services.tags import SERVICE_PREFIX
 
-            service = tag.removeprefix(SERVICE_PREFIX)
-            raise UsageError(
-                f"option --tag: {f'{tag}={expression}'!r} selects every member, because a missing tag counts as "
-                "empty; for those that have the tag, write",
-                f"--tag {quote(f'{tag}=.+')}" if service == tag else f"--service {quote(service)}",
-            )
+        tag = untagged[names[0]]
+        service = tag.removeprefix(SERVICE_PREFIX)
+        raise UsageError(
+            f"option --tag: {f'{tag}={targets.tags[tag]}'!r} selects every member, "
+            "because a missing tag counts as empty; for those that have the tag, write",
+            f"--tag {quote(f'{tag}=.+')}" if service == tag else f"--service {quote(service)}",
+        )
 
 
 def _warn_of_selection(arguments: Arguments, options: QueryOptions, targets: Targets, unmatched: list[str]) -> None:

@@ -1,9 +1,9 @@
 """Notices data on the standard input of `gossipctl exec` that the command would not get. It consumes none of it.
 
-`exec -- 'cat >FILE' <FILE` must be refused, but a `while read` loop around exec must keep working. A file tells them
-apart by its offset, because the loop has read a line. A pipe does so by its holders, which /proc shows: a loop shares
-the reading end with this process, a program that only leaves a pipe open has the writing end, and the shell of a
-pipeline has neither. A wrapper script looks like a loop, so a shared pipe is only a reason for a warning.
+Input is meant for the command if a shell has redirected or piped it to this process alone. It is merely inherited if
+the parent has it open for reading too, as a script or a loop does, or if the parent is no shell, as with git, cron and
+sshd. /proc shows both. Commands such as sudo and timeout do not count as the parent. A file whose offset is not 0
+belongs to a `while read` loop.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import termios
 from contextlib import suppress
 from enum import Enum, auto
 
+from gossipd.ctl.commands.query.input_use import SHELLS
 from gossipd.ctl.text.progress import Progress
 
 PIPELINE_WAIT_S = 5.0  # how long the previous command of a pipeline gets for its first byte
@@ -40,12 +41,25 @@ def find_stray_input() -> StrayInput:
         descriptor = sys.stdin.fileno()
         mode = os.fstat(descriptor).st_mode
         if stat.S_ISREG(mode) and os.lseek(descriptor, 0, os.SEEK_CUR) == 0 and os.pread(descriptor, 1, 0):
-            return StrayInput.CERTAIN
+            is_direct, _ = _trace_input(descriptor)
+            return StrayInput.CERTAIN if is_direct else StrayInput.POSSIBLE
         if stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode):
             return _examine_pipe(descriptor)
     except (AttributeError, OSError, ValueError):
         pass  # it is closed, or not open for reading
     return StrayInput.NONE
+
+
+def is_input_pending() -> bool:
+    """Return True if standard input is a file, pipe or socket whose end has not been reached."""
+    with suppress(AttributeError, OSError, ValueError):
+        descriptor = sys.stdin.fileno()
+        mode = os.fstat(descriptor).st_mode
+        if stat.S_ISREG(mode):
+            return bool(os.pread(descriptor, 1, os.lseek(descriptor, 0, os.SEEK_CUR)))
+        if stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode):
+            return not select.select([descriptor], [], [], 0)[0] or has_piped_data()
+    return False
 
 
 def has_piped_data() -> bool:
@@ -58,7 +72,7 @@ def has_piped_data() -> bool:
 
 
 def _examine_pipe(descriptor: int) -> StrayInput:
-    is_direct, is_from_caller = _trace_pipe(descriptor)
+    is_direct, is_from_caller = _trace_input(descriptor)
     is_pipeline = is_direct and not is_from_caller
     with Progress(lambda: "waiting to see whether standard input has data"):
         is_ready = select.select([descriptor], [], [], PIPELINE_WAIT_S if is_pipeline else CALLER_WAIT_S)[0]
@@ -80,25 +94,25 @@ def _is_only_held_open(descriptor: int) -> bool:
     return bool(writers) and all(map(IDLE_PROGRAMS.match, writers))
 
 
-def _trace_pipe(descriptor: int) -> tuple[bool, bool]:
-    """Return whether the pipe is known to lead to this command alone, and whether a calling program writes to it."""
-    # A handler, which leads its process group, is given the payload of its event whether it wants that or not.
-    is_direct = not ("SERF_EVENT" in os.environ and os.getpgrp() == os.getpid())
+def _trace_input(descriptor: int) -> tuple[bool, bool]:
+    """Return whether a shell has given the input to this command alone, and whether a calling program writes to it."""
+    is_shared = False
     with suppress(OSError):  # an ancestor belongs to another user, or is outside this container
-        pipe = os.readlink(f"/proc/self/fd/{descriptor}")
+        source = os.readlink(f"/proc/self/fd/{descriptor}")
         pid = os.getppid()
         for _ in range(ANCESTORS_MAX):
             words = _read_proc(pid, "cmdline").removesuffix("\0").split("\0")
             if words[0].startswith("sshd"):  # only root may look at its descriptors
-                return is_direct, True
+                return False, True
             if _is_prefix_command(words):
                 with suppress(PermissionError):
-                    pipe = os.readlink(f"/proc/{pid}/fd/0")  # sudo may put a pipe of its own in between
-            elif (access := _access_to(pipe, pid)) & stat.S_IRUSR:
-                is_direct = False
+                    source = os.readlink(f"/proc/{pid}/fd/0")  # sudo may put a pipe of its own in between
+            elif (access := _access_to(source, pid)) & stat.S_IRUSR:
+                is_shared = True
             else:
+                is_shell = os.path.basename(words[0]).removeprefix("-") in SHELLS
                 # The other end of a socket has another name, so its holder cannot be found in this way.
-                return is_direct, bool(access & stat.S_IWUSR) or pipe.startswith("socket:")
+                return is_shell and not is_shared, bool(access & stat.S_IWUSR) or source.startswith("socket:")
             pid = int(_read_proc(pid, "stat").rpartition(")")[2].split()[1])
     return False, False
 
@@ -109,13 +123,13 @@ def _is_prefix_command(words: list[str]) -> bool:
     return arguments == sys.argv[1:] and os.path.basename(program) == os.path.basename(sys.argv[0])
 
 
-def _access_to(pipe: str, pid: int) -> int:
-    """Return mode bits that say whether a process has the pipe open for reading and for writing. Raises OSError."""
+def _access_to(source: str, pid: int) -> int:
+    """Return mode bits that say whether a process has `source` open for reading and for writing. Raises OSError."""
     access = 0
     for number in os.listdir(f"/proc/{pid}/fd"):
         link = f"/proc/{pid}/fd/{number}"
         with suppress(FileNotFoundError):
-            if os.readlink(link) == pipe:
+            if os.readlink(link) == source:
                 access |= os.lstat(link).st_mode
     return access
 

@@ -318,16 +318,19 @@ def test_input_that_cannot_be_examined_gets_no_warning(ctl, cluster, monkeypatch
 
 
 @pytest.mark.parametrize("found", StrayInput)
-def test_stray_input_is_refused_or_pointed_out_once_and_left_unread(ctl, cluster, monkeypatch, found):
+@pytest.mark.parametrize(
+    ("script", "refused"), [("uptime", []), ("psql", [StrayInput.CERTAIN]), ("cat >f", StrayInput)]
+)
+def test_stray_input_is_refused_or_pointed_out_once_and_left_unread(ctl, cluster, monkeypatch, found, script, refused):
     reader, writer = os.pipe()
     os.write(writer, b"new")
     os.close(writer)
     monkeypatch.setattr("gossipd.ctl.commands.query.exec.find_stray_input", lambda: found)
     with open(reader) as stdin:
         monkeypatch.setattr(sys, "stdin", stdin)
-        code, _, err = ctl("exec", "--", "cat")
+        code, _, err = ctl("exec", "--", script)
         assert (err.count("add --input -"), stdin.read()) == (1, "new")
-    assert (code, len(cluster.sent)) == ((2, 0) if found is StrayInput.CERTAIN else (0, 1))
+    assert (code, len(cluster.sent)) == ((2, 0) if found in refused else (0, 1))
 
 
 @pytest.mark.parametrize(
@@ -467,3 +470,11 @@ def test_a_stopped_copy_of_a_private_file_is_resumed_with_the_same_file(ctl, clu
     first, _, resumed = cluster.sent
     assert (resumed.payload, statement_of(resumed.signature)["nodes"]) == (first.payload, ["web3"])
     assert b"mode=600" in first.payload
+
+
+def test_a_dead_member_without_the_tag_neither_stops_a_run_nor_is_resumed(ctl, cluster):
+    cluster.add("old", {})
+    cluster.machines["old"].listed_status = "failed"
+    cluster.machines["web3"].outcome = "failed"
+    code, _, err = ctl("exec", "--tag=role=.*", "--exclude=lb", "--batch=1", "--", "true")
+    assert code == 4 and err.endswith(" --batch 1 --node=web3 -- true\n")

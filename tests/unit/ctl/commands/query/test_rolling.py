@@ -271,3 +271,19 @@ def test_many_names_become_a_range(count):
 
 def test_a_name_that_looks_like_a_range_is_escaped_unless_it_is_a_member():
     assert node_values(["a[1]", "b[1]"], {"a[1]"}, prefer_ranges=False) == ["a[1]", r"b\[1\]"]
+
+
+@pytest.mark.parametrize(("nodes", "batches"), [("a,b", [["b"], ["a"]]), ("a", [["a"]])])
+def test_a_run_that_a_standby_stops_prints_a_command_that_finishes_it(ctl, cluster, nodes, batches):
+    cluster.add("a", {"service:db": "1"})
+    cluster.add("b", {"service:db": "1:down:refused"})
+    code, _, err = ctl("query", f"--node={nodes}", "--batch=1", "--wait=1", "x")
+    (line,) = [line for line in err.splitlines() if "standby" in line]
+    assert (code, ctl(*shlex.split(line.partition(": gossipctl ")[2]))[0], cluster.batches()) == (4, 0, batches)
+
+
+def test_force_is_not_offered_if_the_run_has_broken_another_service_of_the_standby(roll, cluster):
+    cluster.add("web1", {"role": "web", WEB: "80:down:refused", "service:db": "1"})
+    cluster.script = lambda name: cluster.set_tag(name, "service:db", "1:down:refused")
+    code, _, err = roll("--wait=5")
+    assert code == 4 and "standby" not in err

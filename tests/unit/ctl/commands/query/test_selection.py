@@ -53,6 +53,8 @@ def test_exactly_the_selected_members_run_the_script(ctl, cluster, line, names, 
     [
         *(f",{sign}web2" for sign in ["!", "-", "^", "~", "\\!", "\u2013", "not:", "not,", "&"]),
         "!web2",
+        ",web2-",
+        ",not(web2)",
         ":!web2",
         " and not web2",
         " except web2",
@@ -97,6 +99,20 @@ def test_only_exec_refuses_a_pattern_that_excludes_nobody(ctl, cluster, pattern)
     assert ctl("query", f"--tag=service:web={pattern}", "x")[0] == 0
 
 
+@pytest.mark.parametrize("pattern", [".*", "(.+)?", r"\S*"])
+@pytest.mark.parametrize("option", ["--node=web*", "--exclude=lb", "--service=web", "--tag=service:web=80"])
+def test_exec_accepts_any_pattern_if_the_selected_members_have_the_tag(ctl, cluster, pattern, option):
+    cluster.add("web3", {"role": "", "service:web": "80"})
+    assert ctl("exec", "--dry-run", f"--tag=role={pattern}", option, "--", "true")[::2] == (0, "")
+
+
+@pytest.mark.parametrize("name", ["app@old", "app:2", "eu/app", "old box"])
+def test_an_unusual_name_that_is_gone_does_not_stop_the_others(ctl, cluster, name):
+    ran = []
+    cluster.script = ran.append
+    assert (ctl("query", "--node=web1", f"--node={name}", "x")[0], ran) == (4, ["web1"])
+
+
 @pytest.mark.parametrize("pattern", [".+", "^$", "80|", "^$|[0-9]+", "[^8]*", "([^d].*)?"])
 def test_exec_accepts_a_pattern_that_could_exclude_a_member(ctl, cluster, pattern):
     assert ctl("exec", "--dry-run", f"--tag=service:web={pattern}", "--", "true")[0] == 0
@@ -126,7 +142,14 @@ def test_a_name_that_looks_like_a_range_stands_for_its_member_even_right_after_a
 
 @pytest.mark.parametrize(
     ("line", "code"),
-    [("--exclude web1 web2", 2), ("--node web* !web2", 2), ("--exclude web1 web1", 0), ("--node web1 web2", 0)],
+    [
+        ("--exclude web1 web2", 2),
+        ("--node web* !web2", 2),
+        ("--exclude web1 web1", 0),
+        ("--node web1 web2", 0),
+        ("--node web1 !web2", 0),
+        ("--node web* -- !web2", 0),
+    ],
 )
 def test_a_member_to_exclude_does_not_become_the_payload(ctl, cluster, line, code):
     assert (ctl("query", "x", *line.split())[0], bool(cluster.sent)) == (code, code == 0)

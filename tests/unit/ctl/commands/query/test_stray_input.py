@@ -42,8 +42,9 @@ def directory(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("line", "found"),
     [
-        ("./ctl <list", "CERTAIN"),
-        ("./wrapper <list", "CERTAIN"),
+        ("(./ctl <list); :", "CERTAIN"),
+        ("./wrapper <list", "POSSIBLE"),
+        ("{ timeout 60 ./ctl x; :; } <list", "POSSIBLE"),
         ("./ctl <empty", "NONE"),
         ("cat list | ./ctl exec", "CERTAIN"),
         ("cat list | timeout 60 ./ctl x", "CERTAIN"),
@@ -81,6 +82,5 @@ def test_a_pipeline_that_only_keeps_the_pipe_open_is_not_refused(command):
             holder.kill()
 
 
-@pytest.mark.parametrize(("environment", "found"), [({}, b"CERTAIN\n"), ({"SERF_EVENT": "user"}, b"POSSIBLE\n")])
-def test_data_from_the_caller_is_input_unless_it_is_the_payload_of_a_handler(environment, found):
-    assert subprocess.check_output(["./ctl"], input=b"data", env=environment, process_group=0) == found
+def test_data_from_a_caller_that_is_no_shell_is_merely_inherited():
+    assert subprocess.check_output(["./ctl"], input=b"data") == b"POSSIBLE\n"

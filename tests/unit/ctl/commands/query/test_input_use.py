@@ -1,0 +1,47 @@
+"""Which scripts plainly store or ignore their input."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossipd.ctl.commands.query.input_use import InputUse, find_input_use
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        *("cat >f", "cat>f", "cat - >>'a b'", ">f /bin/cat", "cat 2>&1 1>f", "cat \\\n >$(hostname).conf"),
+        *("tee f", "sudo -u app tee -a f >/dev/null", "cat | gzip | sudo tee f", "A=1 timeout 5 dd of=f bs=1M"),
+        *("cd d && cat >f; reload", "false || cat >f", "(umask 77; cat >f)", "{ date; cat; } >f", "bash -ec 'cat >f'"),
+        *("if true; then cat >f; fi", "#!/bin/sh\n# it's new\ncat >f", "cat >a <<E\nit's\nE\ncat >f"),
+        *("sed 's/a/b/' >f", "base64 -d >f", "head -n 5 >f", "install -m 644 /dev/stdin f", "crontab -", "tar xzC d"),
+        'echo "$(cat)" >f',
+    ],
+)
+def test_a_script_that_stores_its_input(script):
+    assert find_input_use(script) is InputUse.STORES
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        *("uptime", "sudo systemctl restart tee", "echo 'cat >f' # ; tee f", "cat a >f", "echo $(hostname) >>f"),
+        *("date | tee f", "date |\n tee f", "cat <a >f", "cat >f <<<x", "cat >f <<-'E'\ntee f\n\tE", "exec <a; cat >f"),
+        *("date | (cd d; cat >f)", "{ cat >f; } <a", "date | sh -c 'cat >f'"),
+    ],
+)
+def test_a_script_that_ignores_its_input(script):
+    assert find_input_use(script) is InputUse.IGNORES
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        *("./deploy", "date; psql", "sh", "sudo -s", "cat", "cat >/dev/null", "cat | wc -c", "echo $(head -1) >f"),
+        *("grep 500 log >f", "grep -r x >f", "jq -n 1 >f", "dd if=a of=f", "tar cf - d >f", "tar -x -f a"),
+        *("exec > >(tee log); date", "#!/usr/bin/python3\ntee = 1", "while read x; do echo $x; done"),
+        "log() { tee f; }; date | log",
+    ],
+)
+def test_any_other_script_is_unknown(script):
+    assert find_input_use(script) is InputUse.UNKNOWN
