@@ -86,9 +86,10 @@ def test_messages_to_a_closed_standard_error_are_dropped(run_as_command, capsys)
     assert capsys.readouterr() == ("", "")
 
 
-def test_a_message_that_cannot_be_written_does_not_end_the_command(run_as_command):
+@pytest.mark.parametrize("length", [1, 200_000], ids=["buffered", "longer than the buffer"])
+def test_a_message_that_cannot_be_written_does_not_end_the_command(run_as_command, length):
     with open("/dev/full", "w") as stream, redirect_stderr(stream):
-        assert run_as_command(lambda: warn("x" * 100_000) or 4) == 4
+        assert run_as_command(lambda: warn("x" * length) or 4) == 4
 
 
 @pytest.mark.parametrize(
