@@ -7,6 +7,11 @@ import json
 import sys
 
 from serfio.serf import Serf
+from serfio.transport import Transport
+
+# serfio's reader tasks overwrite each other's buffer if a read ends within a message. With its reads of 4 KiB, that
+# happens once the log that an agent replays to `monitor` is longer.
+Transport.BUFFER_SIZE = 1 << 20
 
 
 async def subscribe(client, reader):  # type: ignore[no-untyped-def]

@@ -6,7 +6,8 @@ import os
 import signal
 import threading
 from collections import defaultdict
-from time import monotonic
+from pathlib import Path
+from time import monotonic, sleep
 
 import pytest
 
@@ -15,6 +16,7 @@ from gossipd.client.calls import UNKNOWN_TO_SERF
 from gossipd.client.operations import outputs, query_sender, reconnection
 from gossipd.client.operations.arrivals import Omission
 from gossipd.client.operations.plan import Plan
+from tests.support.processes import wait_until
 from tests.unit.client.operations.queries import Caller
 from tests.unit.ctl.cluster import MIB, WAIT_S, FakeCluster, long_text
 
@@ -338,6 +340,14 @@ def test_a_daemon_that_does_not_come_back_ends_the_fetch(caller, cluster, clock)
     assert sum(clock) == pytest.approx(outputs.RESTART_TIMEOUT_S, abs=1)
 
 
+def main_thread_is_blocked():
+    """Python misses a signal that arrives just before a blocking call, which is when other threads get their turn."""
+    status = Path(f"/proc/self/task/{threading.main_thread().native_id}/status")
+    before = status.read_text()
+    sleep(0.02)
+    return "(sleeping)" in before and status.read_text() == before  # The text counts the thread's context switches.
+
+
 @pytest.mark.parametrize("query_goes_on", [False, True])
 def test_ctrl_c_delivers_what_has_arrived(caller, cluster, monkeypatch, request, query_goes_on):
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -349,6 +359,7 @@ def test_ctrl_c_delivers_what_has_arrived(caller, cluster, monkeypatch, request,
 
     def fetch(name):
         if name == "b" and (query_goes_on or waits.wait(WAIT_S)):
+            wait_until(main_thread_is_blocked, "the caller waits")
             signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
             over.wait(WAIT_S)
 

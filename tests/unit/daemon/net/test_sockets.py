@@ -28,6 +28,7 @@ from gossipd.daemon.net.sockets import (
 )
 from gossipd.daemon.system import systemd
 from gossipd.errors import GossipdError
+from tests.support.processes import reserve_port
 from tests.support.require import need
 from tests.support.virtual import in_real_time, in_virtual_time, until
 
@@ -42,12 +43,6 @@ def bound(host: str = "127.0.0.1") -> tuple[UdpPort, net.TcpListener]:
     if ":" in host:
         need(has_ipv6(), "IPv6 sockets: no IPv6 here")
     return bind_gossip((host, 0))
-
-
-def free_port(host: str = "127.0.0.1") -> int:
-    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        sock.bind((host, 0))
-        return int(sock.getsockname()[1])
 
 
 def received(port: UdpPort) -> list[tuple[bytes, Address]]:
@@ -87,7 +82,7 @@ def test_a_link_local_address_without_its_interface_is_refused_with_the_reason()
 @in_real_time
 async def test_a_closed_port_is_reported_by_its_host_in_the_form_of_its_family(at, host):
     port, _ = bound(at)
-    closed = (host, free_port(host))
+    closed = (host, reserve_port())
     assert await refusals_at(port, closed) == [closed]
     assert not port.has_errors
 
@@ -96,7 +91,7 @@ async def test_a_closed_port_is_reported_by_its_host_in_the_form_of_its_family(a
 async def test_a_pending_error_does_not_drop_the_next_datagram():
     port, _ = bound()
     other, _ = bound()
-    port.send(b"lost", ("127.0.0.1", free_port()))
+    port.send(b"lost", ("127.0.0.1", reserve_port()))
     await port.wait()  # the error is pending now: the next call on the socket gets it
     port.send(b"hello", other.address)
     await other.wait()
@@ -109,7 +104,7 @@ async def test_a_pending_error_does_not_drop_the_next_datagram():
 async def test_a_pending_error_does_not_end_a_batch():
     port, _ = bound()
     other, _ = bound()
-    port.send(b"lost", ("127.0.0.1", free_port()))
+    port.send(b"lost", ("127.0.0.1", reserve_port()))
     await port.wait()
     for data in (b"1", b"2"):
         other.send(data, port.address)

@@ -24,6 +24,7 @@ from gossipd.daemon.listening import ListeningSockets
 from gossipd.daemon.system import systemd
 from gossipd.daemon.system.systemd import KEEPALIVES_PER_TIMEOUT, STOP_EXTRA_S, TIMER_LATE_MAX_S, Notifier, SocketStore
 from gossipd.errors import GossipdError
+from tests.support.processes import reserve_port
 from tests.support.virtual import in_real_time, in_virtual_time
 
 
@@ -242,7 +243,11 @@ class Manager:
         self._monkeypatch.setenv("LISTEN_PID", str(os.getpid()))
         self._monkeypatch.setenv("LISTEN_FDS", str(len(self.kept)))
         self._monkeypatch.setenv("LISTEN_FDNAMES", ":".join(self.kept))
-        return SocketStore(Notifier())
+        notifier = Notifier()
+        store_socket = notifier.store_socket
+        # systemd reads its queue meanwhile. It holds only ten messages, and the next one would wait in vain.
+        notifier.store_socket = lambda name, sock: (store_socket(name, sock), self.listen())
+        return SocketStore(notifier)
 
     def close(self) -> None:
         self.listen()
@@ -257,17 +262,11 @@ def fake_systemd(manager, monkeypatch) -> Iterator[Manager]:
     fake_systemd.close()
 
 
-def free_port() -> int:
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        return int(sock.getsockname()[1])
-
-
 @pytest.fixture
 def config(tmp_path: Path) -> Config:
     return Config(
-        network=NetworkSection(bind=f"127.0.0.1:{free_port()}"),
-        rpc=RpcSection(socket=str(tmp_path / "rpc.sock"), tcp=f"127.0.0.1:{free_port()}"),
+        network=NetworkSection(bind=f"127.0.0.1:{reserve_port()}"),
+        rpc=RpcSection(socket=str(tmp_path / "rpc.sock"), tcp=f"127.0.0.1:{reserve_port()}"),
     )
 
 
@@ -328,7 +327,7 @@ async def test_a_port_is_given_up_when_the_settings_change(fake_systemd, config,
 
 @in_real_time
 async def test_dns_queries_that_arrive_during_a_restart_reach_the_new_process(fake_systemd, config):
-    address = ("127.0.0.1", free_port())
+    address = ("127.0.0.1", reserve_port())
     config = replace(config, dns=DnsSection(bind=f"127.0.0.1:{address[1]}"))
     ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True).close(may_restart=True)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client, socket.create_connection(address) as stream:
@@ -347,7 +346,7 @@ async def test_dns_queries_that_arrive_during_a_restart_reach_the_new_process(fa
 @pytest.mark.parametrize("new_bind", ["", "127.0.0.2:{port}"])
 @in_real_time
 async def test_the_dns_port_is_given_up_when_its_setting_changes_or_is_removed(fake_systemd, config, new_bind):
-    port = free_port()
+    port = reserve_port()
     for bind in (f"127.0.0.1:{port}", new_bind.format(port=port)):
         changed = replace(config, dns=DnsSection(bind=bind))
         ListeningSockets(changed, fake_systemd.start(), rpc_needs_key=True).close(may_restart=True)
@@ -405,7 +404,7 @@ async def test_the_socket_of_another_daemon_is_left_to_it(fake_systemd, config, 
 @in_real_time
 async def test_a_node_that_moves_leaves_its_new_sockets_to_the_manager(fake_systemd, config):
     sockets = ListeningSockets(config, fake_systemd.start(), rpc_needs_key=True)
-    moved = ("127.0.0.1", free_port())
+    moved = ("127.0.0.1", reserve_port())
     fake_systemd.listen()
     sockets.move(moved)
     sockets.close()
