@@ -16,11 +16,12 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.support import require
+from tests.support.alone import pytest_runtest_protocol, runs_alone
 from tests.support.paths import ROOT
 from tests.support.require import MARK
 from tests.support.time_limit import pytest_timeout_cancel_timer, pytest_timeout_set_timer
 
-__all__ = ["pytest_timeout_cancel_timer", "pytest_timeout_set_timer"]
+__all__ = ["pytest_runtest_protocol", "pytest_timeout_cancel_timer", "pytest_timeout_set_timer"]
 
 # Every run tries the same examples. Nothing depends on their speed, because the machine may be busy.
 settings.register_profile(
@@ -33,7 +34,13 @@ SLOW_LIMIT_S = 400
 """The time limit of a test that is marked as slow. That of the others is in pyproject.toml."""
 FOLDER_LIMITS_S = {"tests/packages/": 900, "tests/soak/": 3600}
 """All tests in these folders are slow, and have these limits instead. They have make targets of their own."""
-FIRST = ("tests/interop/", "tests/packages/test_pages.py", "tests/processes/", "tests/sim/")
+FIRST = (
+    "tests/interop/",
+    "tests/packages/test_commands.py",
+    "tests/packages/test_pages.py",
+    "tests/processes/",
+    "tests/sim/",
+)
 """The long tests, which start early. They are spread over all workers unless they share a fixture."""
 FILES_BETWEEN = 3
 """This many other files run between two of those, so that the workers do not all wait for processes at once."""
@@ -54,7 +61,9 @@ def pytest_configure(config: Any) -> None:
 def pytest_collection_modifyitems(items: list[Any]) -> None:
     """Move long tests to the front, group those that must run in one worker, and give slow ones more time."""
     for item in items:
-        if not item.nodeid.startswith(FIRST) or _shares_fixture(item):
+        if runs_alone(item):
+            item.add_marker(pytest.mark.xdist_group("alone"))
+        elif not item.nodeid.startswith(FIRST) or _shares_fixture(item):
             item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))
         for folder, limit_s in FOLDER_LIMITS_S.items():
             if item.nodeid.startswith(folder):
@@ -66,6 +75,7 @@ def pytest_collection_modifyitems(items: list[Any]) -> None:
     long = _positions([item for item in items if item.nodeid.startswith(FIRST)], FILES_BETWEEN)
     others = _positions([item for item in items if not item.nodeid.startswith(FIRST)], 1)
     items[:] = [item for _, item in sorted(long + others, key=lambda pair: pair[0])]
+    items.sort(key=runs_alone)
 
 
 def _positions(items: list[Any], step: int) -> list[tuple[int, Any]]:
@@ -132,7 +142,7 @@ def restore_signals() -> Iterator[None]:
 def pytest_runtest_logreport(report: Any) -> None:
     """Remove the group that Debian's pytest-xdist appends to a test's ID, so that --last-failed finds the test."""
     if hasattr(report, "node"):  # Only the controlling process has this attribute.
-        report.nodeid = report.nodeid.removesuffix("@" + report.nodeid.partition("::")[0])
+        report.nodeid = report.nodeid.removesuffix("@" + report.nodeid.partition("::")[0]).removesuffix("@alone")
 
 
 def pytest_report_header() -> str:

@@ -85,6 +85,7 @@ def test_gossipd_receives_events_in_the_order_in_which_a_client_sent_them(pairs,
     assert misordered_bursts(partial(send_by_rpc, sender), watch, "sent", lengths) == []
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize("lengths", LENGTHS)
 def test_serf_handles_the_events_of_one_packet_from_gossipd_in_order(pairs, lengths):
     sender, watch = pairs["gossipd", "serf"]

@@ -32,6 +32,7 @@ def test_events_of_every_agent_reach_all_members_once_with_payload_and_time(clus
     assert times.count(times[0]) == len(times)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sender", ["g1", "s1"])
 def test_the_last_of_several_coalescing_events_is_delivered(cluster, sender):
     """Serf holds back all events of a burst, whereas gossipd also delivers the first one at once."""
@@ -48,6 +49,7 @@ def test_the_last_of_several_coalescing_events_is_delivered(cluster, sender):
         assert all(event.coalesce for _, event in watch.events)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asker", ["g1", "s1"])
 @pytest.mark.parametrize("relay_factor", [0, 2])
 def test_every_agent_gets_every_ack_and_answer_once(cluster, asker, relay_factor):

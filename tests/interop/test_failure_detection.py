@@ -15,6 +15,7 @@ FAILED_PROBE = "Suspect s2 has failed"
 RARELY_PROBES = {"swim": {"probe_interval": "60s"}}
 
 
+@pytest.mark.alone
 def test_a_serf_agent_that_gossipd_helps_to_probe_a_hanging_member_stays_healthy(lab):
     """Both helpers are gossipd. Each nack that arrives after the end of the probe costs the agent a point.
 

@@ -37,6 +37,7 @@ def test_both_list_the_same_services(pair):
     assert [one["address"] for one in found["services"]] == [f"{pair.g.host}:8080", f"{pair.s.host}:80"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "other"), [("g", "s"), ("s", "g")])
 def test_a_drain_on_one_takes_the_instance_out_of_the_file_on_the_other(pair, tmp_path, name, other):
     drained, balancer = getattr(pair, name), getattr(pair, other)
@@ -49,6 +50,7 @@ def test_a_drain_on_one_takes_the_instance_out_of_the_file_on_the_other(pair, tm
     wait_until(lambda: used(balancer) == ["g", "s"], "the end of the drain has arrived")
 
 
+@pytest.mark.slow
 def test_full_tags_of_a_serf_agent_are_explained(pair):
     pair.s.set_tags({"note": "x" * 465})
     code, output, errors = pair.s.ctl("drain", "web")
@@ -57,6 +59,7 @@ def test_full_tags_of_a_serf_agent_are_explained(pair):
     assert used(pair.s) == ["g", "s"]
 
 
+@pytest.mark.slow
 def test_the_trio_client_drains_a_serf_agent(pair):
     async def main() -> None:
         async with Client(pair.s.client_address) as client:

@@ -107,6 +107,7 @@ def test_all_see_all_with_address_version_and_tags(clusters):
             assert seen == expected, f"{agent} at {agent.host}"
 
 
+@pytest.mark.slow
 def test_a_change_of_tags_is_an_event_for_both_kinds(clusters):
     for cluster in clusters:
         watches = [agent.watch("member-update") for agent in (cluster.g1, cluster.s1)]
@@ -163,6 +164,7 @@ def wait_for_events(watches: list[Watch], events: list[str]) -> None:
         )
 
 
+@pytest.mark.slow
 def test_agents_that_leave_are_seen_as_left_by_both_kinds(clusters):
     """By a signal in one cluster, by the command in the other."""
     watches = watch_all(clusters, "member-failed", "member-leave")
@@ -198,6 +200,7 @@ def test_a_failed_member_is_forgotten_by_both_kinds_and_verified(clusters):
         assert not [line for line in cluster.s1.complaints() if "serf: " in line or "agent: " in line]
 
 
+@pytest.mark.slow
 def test_a_live_member_refutes_a_force_leave(clusters):
     """A member of each kind is forced out through an agent of the other kind."""
     for cluster in clusters:

@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.processes import Agent, wait_until
 from tests.support.require import need_program
+from tests.support.slow import slow
 from tests.support.transcripts import lines_of
 
 KEY, OTHER_KEY = "BwgJCgsMDQ4PEBESExQVFg==", "AAAAAAAAAAAAAAAAAAAAAA=="
@@ -44,18 +45,18 @@ def in_order(said: tuple[int, str]) -> tuple[int, list[list[str]]]:
         ("members", "-name=s1|g1", "-tag", "role=w.*"),
         ("members", "-role=db"),
         ("members", "-name=("),
-        ("query", "-timeout=2s", "who"),
-        ("query", "-timeout=2s", "-no-ack", "-tag", "role=db", "who"),
-        ("query", "-timeout=2s", "-node=g2", "-node=s1", "-relay-factor=1", "who"),
-        ("query", "_serf_x"),
-        ("query", "-timeout=2s", "-tag", "role=(", "who"),
-        ("reachability", "-verbose"),
+        slow(("query", "-timeout=2s", "who")),
+        slow(("query", "-timeout=2s", "-no-ack", "-tag", "role=db", "who")),
+        slow(("query", "-timeout=2s", "-node=g2", "-node=s1", "-relay-factor=1", "who")),
+        slow(("query", "_serf_x")),
+        slow(("query", "-timeout=2s", "-tag", "role=(", "who")),
+        slow(("reachability", "-verbose")),
         ("keys", f"-install={KEY}"),
         ("keys", "-list"),
         ("keys", f"-use={OTHER_KEY}"),
         ("keys", f"-remove={KEY}"),
-        ("force-leave", "nosuch"),
-        ("force-leave", "-prune", "nosuch"),
+        slow(("force-leave", "nosuch")),
+        slow(("force-leave", "-prune", "nosuch")),
         ("tags", "-set", f"big={'x' * 600}"),
         ("event", "big", "x" * 600),
         ("rtt", "nosuch"),

@@ -72,6 +72,7 @@ def test_a_snapshot_is_taken_over_and_given_back(lab, first):
         assert "nrecognized" not in x.log_text()
 
 
+@pytest.mark.slow
 def test_serf_skips_what_only_gossipd_writes(lab):
     """Failed and left members: gossipd remembers them in lines that Serf takes for comments."""
     g, s, x = lab.gossipd("g"), lab.serf("s"), as_gossipd(lab)

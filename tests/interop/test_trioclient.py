@@ -66,6 +66,7 @@ def test_members_tags_statistics_and_errors(where):
     run(main, *where)
 
 
+@pytest.mark.slow
 def test_events_queries_answers_and_the_log_at_once(where):
     async def answer(client, asked):
         events = await client.events("query:load", "user:deploy")

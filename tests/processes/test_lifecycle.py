@@ -225,6 +225,7 @@ def test_changing_the_bind_address_to_the_wildcard_is_no_name_conflict(lab):
     assert "conflict" not in g2.log_text() + machines.agents[0].log_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["gossipd", "serf"])
 def test_a_query_that_ended_while_a_member_was_frozen_does_not_run_there(lab, kind):
     ran = lab.directory / "ran"

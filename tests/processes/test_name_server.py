@@ -27,6 +27,7 @@ def add_server(lab: Lab, name: str = "lb", host: str = "", bind: str = "", **opt
     return lab.gossipd(name, host, settings=settings, **options)
 
 
+@pytest.mark.slow
 def test_the_answers_follow_the_tags_that_are_set_by_hand_on_a_serf_agent(lab):
     server = add_server(lab)
     serf = lab.serf("Web1.example", tags={"service:web": "8081", "service:db": "none"})

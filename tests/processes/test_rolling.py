@@ -58,6 +58,7 @@ def ctl(lab, capsys, monkeypatch):
     return run
 
 
+@pytest.mark.slow
 def test_a_signed_run_stops_at_a_broken_service_and_resumes_with_the_rest(lab, ctl, monkeypatch):
     key = make_keys(lab.directory) / "one"
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)

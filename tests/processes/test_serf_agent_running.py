@@ -127,6 +127,7 @@ def test_the_loser_of_a_name_conflict_exits_with_0(stage, start):
     assert late.end().code == 0
 
 
+@pytest.mark.slow
 def test_script_output_is_logged_at_debug_level_and_failures_as_errors(stage, start):
     agent = start(
         "-log-level=debug", "-event-handler=user=echo no such disk >&2; exit 3", "-event-handler=user=kill -9 $$"

@@ -73,6 +73,7 @@ def trials(request: pytest.FixtureRequest) -> Iterator[dict[str, Future[None]]]:
         yield {name: pool.submit(cause_and_repair, ROWS[name]) for name in names}
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize("name", SAMPLE)
 def test_status_names_the_cause_and_clears_it_after_the_repair(trials, name):
     trials[name].result()

@@ -30,8 +30,30 @@ def test_sleep():
 def test_next():
     pass
 """
+SHARING = """
+import time
+import pytest
+
+@pytest.mark.parametrize("name", ["a", pytest.param("alone", marks=pytest.mark.alone), "b", "c", "d"])
+def test_record(name):
+    for _ in range(2):
+        with open("log", "a") as log:
+            print(name, file=log)
+        time.sleep(0.2)
+"""
 
 
+@pytest.mark.slow
+def test_no_other_test_runs_beside_one_that_is_marked_alone(tmp_path):
+    (tmp_path / "test_sharing.py").write_text(SHARING)
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = alone\n")
+    command = [sys.executable, "-m", "pytest", "-p", "tests.support.alone", "-n", "2"]
+    subprocess.run(command, cwd=tmp_path, env={"PYTHONPATH": str(ROOT)}, check=True)
+    before, during, _ = (tmp_path / "log").read_text().split("alone\n")
+    assert during == "" and all(before.count(name) in (0, 2) for name in "abcd")
+
+
+@pytest.mark.slow
 def test_a_test_that_hangs_fails_under_its_name_and_the_run_goes_on(tmp_path):
     (tmp_path / "test_hanging.py").write_text(HANGING)
     options = ["-p", "pytest_timeout", "-p", "tests.support.time_limit", "--timeout=0.5", "-rf"]

@@ -47,6 +47,7 @@ def test_a_node_that_misses_a_refutation_reports_no_failure(seed):
     passing_run("missed-refutation", seed=seed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mix", ["gossipd", "half of each"])
 def test_a_process_that_is_stopped_for_longer_than_the_checks_take_does_not_fail(mix):
     fault = partial(lifeguard.stop, stopped_s=5.0, running_s=0.0, times=1)

@@ -15,6 +15,7 @@ from tests.sim.run import Settings
 from tests.sim.scenarios import play
 from tests.sim.trace import Trace
 from tests.support.require import ROOT, find_program, need
+from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
 
@@ -73,7 +74,7 @@ def test_another_python_or_msgpack_changes_nothing(scenario: str) -> None:
 def test_a_run_can_be_repeated_within_a_process(name: str) -> None:
     def digest(seed: int) -> str:
         trace = Trace()
-        play(name, Settings(seed=seed, nodes=10, trace=trace))
+        play(name, Settings(seed=seed, nodes=sized(6, 10), trace=trace))
         return trace.hexdigest()
 
     assert digest(1) == digest(1) != digest(2)

@@ -30,6 +30,7 @@ from tests.sim.faults import (
 )
 from tests.sim.network import LinkFault
 from tests.sim.test_scenarios import passing_run
+from tests.support.slow import sized
 
 HANDLER = Trouble(TroubleCause.HANDLER, (), 0.0, "handler 1 has failed twice", advise("advice for this machine only"))
 
@@ -41,7 +42,7 @@ def test_every_member_names_the_machine_and_the_cause_until_the_repair():
 
 @pytest.mark.slow
 def test_a_loss_of_one_percent_raises_no_alarm():
-    passing_run("well", seconds=600.0)
+    passing_run("well", nodes=sized(8, 20), seconds=600.0)
 
 
 @pytest.mark.slow

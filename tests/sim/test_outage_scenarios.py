@@ -10,10 +10,11 @@ from gossipd.core.swim.claim_verification import ClaimVerifier
 from tests.sim.run import Settings
 from tests.sim.scenarios import play
 from tests.sim.test_scenarios import number, passing_run
-from tests.support.slow import seeds, slow
+from tests.support.slow import seeds, sized, slow
 
 
-@pytest.mark.parametrize(("nodes", "seed"), [(30, 1), slow(30, 2), slow(30, 3), slow(100, 1)])
+@pytest.mark.slow
+@pytest.mark.parametrize(("nodes", "seed"), [(30, 1), (30, 2), (30, 3), (sized(50, 100), 1)])
 def test_a_healing_partition_fails_no_member_on_its_own_side(nodes, seed):
     passing_run("healing", nodes=nodes, seed=seed)
 
@@ -25,7 +26,8 @@ def test_it_would_if_dead_messages_were_believed(monkeypatch):
     assert "false failures" in play("healing", Settings(nodes=60)).problems[0]
 
 
-@pytest.mark.parametrize("seed", seeds(5))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(1, 6))
 def test_a_machine_that_is_lost_while_verdicts_are_distrusted_is_known_within_two_suspicion_timeouts(seed):
     for run in passing_run("lost-while-healing", seed=seed), passing_run("lost-after-return", seed=seed):
         assert number(run, "all_know_after_s") <= 10.4
@@ -43,9 +45,10 @@ def test_a_lost_rack_is_soon_known_to_all():
 def test_groups_of_any_size_are_soon_known_to_all():
     """The limits are the targets for 300 nodes, which take too long to simulate here."""
     fact = "all_know_after_s"
-    assert median_of(fact, (passing_run("tenth-lost", nodes=60, seed=seed) for seed in range(1, 6))) <= 8.0
-    assert median_of(fact, (passing_run("third-lost", nodes=60, seed=seed) for seed in range(1, 6))) <= 9.0
-    assert median_of(fact, (passing_run("half-lost", nodes=60, seed=seed) for seed in range(1, 6))) <= 12.0
+    nodes = sized(30, 60)
+    assert median_of(fact, (passing_run("tenth-lost", nodes=nodes, seed=seed) for seed in range(1, 6))) <= 8.0
+    assert median_of(fact, (passing_run("third-lost", nodes=nodes, seed=seed) for seed in range(1, 6))) <= 9.0
+    assert median_of(fact, (passing_run("half-lost", nodes=nodes, seed=seed) for seed in range(1, 6))) <= 12.0
 
 
 @pytest.mark.slow
@@ -77,9 +80,13 @@ def test_a_node_that_is_cut_off_for_15_s_reports_no_failure(seed):
 
 @pytest.mark.slow
 def test_a_node_that_received_nothing_for_a_minute_catches_up_within_seconds():
-    assert median_of("whole_again_after_s", (passing_run("deaf", seed=seed) for seed in range(1, 6))) <= 5.0
+    assert (
+        median_of("whole_again_after_s", (passing_run("deaf", nodes=sized(10, 20), seed=seed) for seed in range(1, 6)))
+        <= 5.0
+    )
 
 
+@pytest.mark.slow
 def test_changes_during_a_blackout_reach_all_nodes_within_seconds():
     assert median_of("all_know_after_s", (passing_run("missed-news", seed=seed) for seed in range(1, 6))) <= 5.0
 

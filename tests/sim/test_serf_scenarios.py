@@ -12,7 +12,7 @@ from tests.sim.run import Settings
 from tests.sim.scenarios import play
 from tests.sim.test_scenarios import number, passing_run
 from tests.sim.world import World
-from tests.support.slow import seeds, slow
+from tests.support.slow import seeds, sized, slow
 
 # User events
 
@@ -60,7 +60,7 @@ def test_copies_sent_to_just_failed_members_do_not_deprive_live_ones(rate: int) 
 @pytest.mark.slow
 def test_events_reach_everybody_even_if_a_third_of_the_packets_is_lost() -> None:
     """At this loss, SWIM declares a living member dead now and then. That is allowed if the member misses no event."""
-    run = play("events", Settings(loss=0.33, seconds=120.0))
+    run = play("events", Settings(loss=0.33, seconds=sized(40, 120)))
     assert [problem for problem in run.problems if "false failures" not in problem] == [], run.command_line
 
 

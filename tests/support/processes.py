@@ -45,7 +45,11 @@ START_S = WAIT_S
 TOGETHER_S = 90.0
 # The deadline for one run of gossipctl.
 COMMAND_S = 60.0
+# A wait pauses for a share of the time that it has lasted, within these limits. A poll can cost several processes,
+# which would otherwise take the CPU from those that the test is waiting for.
 POLL_S = 0.02
+POLL_S_MAX = 0.5
+POLL_SHARE = 0.2
 # How much of each log a failure report shows.
 LOG_TAIL_BYTES = 12000
 # The longest temporary directory that leaves room for a lab's directory and a socket's name.
@@ -75,11 +79,12 @@ def wait_until(condition: Callable[[], T], what: str | Callable[[], str], within
     Raises AssertionError after `within_s` seconds. `what` describes the expected state in that error, and may be a
     function that returns the description.
     """
-    deadline = time.monotonic() + within_s
+    started = time.monotonic()
     while not (result := condition()):
-        if time.monotonic() >= deadline:
+        waited_s = time.monotonic() - started
+        if waited_s >= within_s:
             raise AssertionError(f"not within {within_s:g} s: {what() if callable(what) else what}")
-        time.sleep(POLL_S)
+        time.sleep(min(max(POLL_S, POLL_SHARE * waited_s), POLL_S_MAX, within_s - waited_s))
     return result
 
 

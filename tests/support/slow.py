@@ -1,6 +1,8 @@
-"""Marks some of a test's parameters as slow, so that `make test` runs only the others."""
+"""Chooses the parameters and sizes that only the longer suites run."""
 
 from __future__ import annotations
+
+import os
 
 import pytest
 
@@ -8,6 +10,11 @@ import pytest
 def slow(*values: object) -> object:
     """Return a set of parameters that only `make test-all` runs."""
     return pytest.param(*values, marks=pytest.mark.slow)
+
+
+def sized(usual: int, soak: int) -> int:
+    """Return the size of a simulation, which is larger in `make soak`."""
+    return soak if os.environ.get("GOSSIPD_TEST_SOAK") else usual
 
 
 def seeds(count: int) -> list[object]:

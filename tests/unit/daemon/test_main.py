@@ -61,6 +61,7 @@ def test_stopping_by_a_signal_exits_with_0(gossipd, tmp_path, number):
     assert "node ann at 127.0.0.1:" in log and "stopped exit_code=0" in log
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [[], ["clock_interval"], ["clock_interval", "compact_size"]])
 def test_each_warning_about_the_settings_is_logged_once_at_the_start(gossipd, tmp_path, keys):
     settings = tmp_path / "site.toml"
