@@ -23,7 +23,7 @@ from uuid import uuid4
 import pytest
 
 from tests.packages.conftest import built_packages, invocation, newer_packages
-from tests.support.booted import Machine, mount_overlay
+from tests.support.booted import BASE, Machine, mount_overlay
 from tests.support.netns import Network
 from tests.support.pages import block_of, commands_in, section_of
 from tests.support.paths import ROOT
@@ -110,7 +110,7 @@ class Site(ExitStack):
         """Boot the machine `admin`, with the playbook, an SSH key, and a web server for the packages."""
         self.network = self.enter_context(Network([*WEBS, *SPARES, "admin"]))
         self.callback(lambda: self.destroy(*self.machines))
-        admin = self.admin = self.machines["admin"] = Machine("admin", self.network["admin"], [], [self._tools])
+        admin = self.admin = self.machines["admin"] = Machine("admin", self.network["admin"], [], [self._tools, BASE])
         admin.run("mkdir /root/dist; ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519")
         for package in self.packages:
             admin.copy(package, "/root/dist")
@@ -133,7 +133,7 @@ class Site(ExitStack):
 
     def boot_for_ansible(self, name: str, host: str = "") -> Machine:
         """Boot a fresh machine at the address of `host`, with sshd and a user who may use sudo."""
-        machine = self.machines[name] = Machine(name, self.network[host or name], [], [self._tools])
+        machine = self.machines[name] = Machine(name, self.network[host or name], [], [self._tools, BASE])
         machine.run("useradd --create-home deploy; systemctl start ssh")
         machine.write("/home/deploy/.ssh/authorized_keys", self.admin.run("cat /root/.ssh/id_ed25519.pub"))
         machine.write("/etc/sudoers.d/deploy", "deploy ALL=(ALL) NOPASSWD: ALL\n", 0o440)
@@ -171,7 +171,7 @@ class Site(ExitStack):
         (layer / "var/lib/cloud/seed/nocloud/user-data").chmod(0o600)
         (layer / "etc/cloud").mkdir()
         os.mknod(layer / "etc/cloud/cloud-init.disabled", stat.S_IFCHR)  # This device hides the file of a lower layer.
-        machine = CloudMachine(f"unnamed-{host}", self.network[host], [], [layer, *image, self._tools])
+        machine = CloudMachine(f"unnamed-{host}", self.network[host], [], [layer, *image, self._tools, BASE])
         self.machines[name] = machine
         return machine
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator
@@ -27,6 +28,24 @@ def built_packages() -> list[Path]:
     return found
 
 
+def installed_layers(packages: list[Path]) -> list[Path]:
+    """Return the disk of a machine on which the packages have been installed. All workers share it."""
+    layer = ROOT / "build/deb/installed"  # `make deb` removes it.
+    with layer.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not layer.exists():
+            unfinished = layer.with_suffix(".new")
+            shutil.rmtree(unfinished, ignore_errors=True)
+            with Booted(["image"], packages) as network:
+                machine = network.machines["image"]
+                machine.run(INSTALL)
+                machine.power_off()
+                machine.save_layer(unfinished)
+            shutil.rmtree(unfinished / "var/log/journal")
+            unfinished.rename(layer)
+    return [layer, BASE]
+
+
 def newer_packages(packages: list[Path], directory: Path) -> list[Path]:
     """Write copies of the packages with a higher version into the empty `directory`, and return them."""
     tree = directory / "tree"
@@ -35,7 +54,7 @@ def newer_packages(packages: list[Path], directory: Path) -> list[Path]:
         control = tree / "DEBIAN/control"
         version = package.name.split("_")[1]
         control.write_text(control.read_text().replace(version, version + "+1"))
-        subprocess.run(["dpkg-deb", "-b", tree, directory], check=True, capture_output=True)
+        subprocess.run(["dpkg-deb", "-Znone", "-b", tree, directory], check=True, capture_output=True)
         shutil.rmtree(tree)
     return sorted(directory.glob("*.deb"))
 
@@ -43,6 +62,11 @@ def newer_packages(packages: list[Path], directory: Path) -> list[Path]:
 @pytest.fixture(scope="session")
 def packages() -> list[Path]:
     return built_packages()
+
+
+@pytest.fixture(scope="session")
+def installed(packages: list[Path]) -> list[Path]:
+    return installed_layers(packages)
 
 
 @pytest.fixture(scope="session")
@@ -57,18 +81,17 @@ Boot = Callable[..., list[Machine]]
 def boot(packages: list[Path]) -> Iterator[Boot]:
     """Return a function that boots machines with the given names on one network, with the packages in /root."""
     with ExitStack() as stack:
-        yield lambda *names, ipv6=False: list(stack.enter_context(Booted(names, packages, ipv6)).machines.values())
+        yield lambda *names, **options: list(stack.enter_context(Booted(names, packages, **options)).machines.values())
 
 
 @pytest.fixture(scope="module")
-def cluster(packages: list[Path]) -> Iterator[Booted]:
+def cluster(installed: list[Path]) -> Iterator[Booted]:
     """Yield web1, web2 and web3, set up as an administrator would. Tests must leave all three alive.
 
     Coalescing is off, so that a test does not see the delayed events of the previous one.
     """
-    with Booted(["web1", "web2", "web3"], packages) as network:
+    with Booted(["web1", "web2", "web3"], layers=installed) as network:
         for machine in network.machines.values():
-            machine.run(INSTALL)
             machine.write(
                 "/etc/gossipd/cluster.toml",
                 '[join]\nseeds = ["10.47.0.1", "10.47.0.2"]\n[serf]\ncoalesce_period = "0s"\n',

@@ -21,7 +21,7 @@ from statistics import median
 import pytest
 
 from tests.bench.page import machine
-from tests.packages.conftest import built_packages, newer_packages
+from tests.packages.conftest import built_packages, installed_layers, newer_packages
 from tests.packages.fleet import NAMES, Fleet
 from tests.packages.website import BY_DNS, BY_RENDER, WITHIN_S, Site
 from tests.soak.balancing import Load
@@ -153,13 +153,13 @@ def main() -> int:
     print("setting up four machines", file=sys.stderr)
     with tempfile.TemporaryDirectory() as directory:
         newer = newer_packages(packages, Path(directory))
-        with Booted([BY_DNS, "web1", "web2", BY_RENDER], packages) as network:
+        with Booted([BY_DNS, "web1", "web2", BY_RENDER], layers=installed_layers(packages)) as network:
             site = Site(network)
             site.set_up()
             passed = count_failures(site, newer)
             time_crashes(site)
         print("setting up five machines", file=sys.stderr)
-        with Booted(NAMES, packages) as network:
+        with Booted(NAMES, layers=installed_layers(packages)) as network:
             passed &= count_rolling_failures(Fleet(network), newer)
     print(f"\n{time.strftime('%Y-%m-%d')}, {packages[0].stem}, {machine()}, load {os.getloadavg()[1]:.1f}")
     return 0 if passed else 1

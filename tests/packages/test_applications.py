@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.packages.conftest import INSTALL, invocation
+from tests.packages.conftest import invocation
 from tests.packages.test_services import wait_for_state
 from tests.support.booted import Booted
 from tests.support.certificates import Authority
@@ -36,10 +36,9 @@ SOCKETS = [("app", "app", 8001), ("other", r"front\x2ddoor", 8002), ("off", "off
 
 
 @pytest.fixture(scope="module")
-def machine(packages):
-    with Booted(["web1"], packages) as network:
+def machine(installed):
+    with Booted(["web1"], layers=installed) as network:
         machine = network.machines["web1"]
-        machine.run(INSTALL)
         authority = Authority()
         files = {
             "app.py": APP,
@@ -124,6 +123,7 @@ def test_a_drain_instance_that_is_stopped_on_its_own_stays_stopped(machine):
     machine.run("systemctl start gossipd-drain@app")
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize("cancel", ["reload nginx", "cancel $(sleep 2; systemctl show -P Job nginx)"])
 def test_after_a_cancelled_stop_the_instance_is_up_again(machine, cancel):
     wait_for_state(machine, "web", "up")
@@ -134,6 +134,7 @@ def test_after_a_cancelled_stop_the_instance_is_up_again(machine, cancel):
     assert invocation(machine, "nginx") == before
 
 
+@pytest.mark.alone
 def test_the_recipe_does_not_cancel_a_stop(machine):
     machine.run("cp /usr/share/doc/gossipd/examples/render/nginx.* /etc/gossipd; systemctl reload gossipd")
     machine.wait("grep 10.47 /etc/nginx/conf.d/members.conf && ! pgrep -f 'gossipctl [r]ender'", WITHIN_S)

@@ -30,8 +30,8 @@ REPLAYED = (127, b"refused: this signature has been used before")
 
 
 @pytest.fixture(scope="module")
-def whole_fleet(packages) -> Iterator[Fleet]:
-    with Booted(NAMES, packages) as network:
+def whole_fleet(installed) -> Iterator[Fleet]:
+    with Booted(NAMES, layers=installed) as network:
         yield Fleet(network)
 
 
@@ -177,7 +177,8 @@ def test_piped_data_is_refused_behind_sudo_and_ssh_but_a_loop_works(fleet):
     sudo = f"sudo --preserve-env=SSH_AUTH_SOCK {command}"
     assert [fleet.type(f"echo data | {line}")[0] for line in (command, sudo)] == [2, 2]
     assert fleet.type(f"seq 2 | while read n; do {sudo} || exit; done")[0] == 0
-    assert fleet.laptop.run(f"echo data | ssh lb {command} 2>/dev/null || echo $?", USER) == "2\n"
+    storing = "gossipctl exec --node web1 -- tee data"  # A pipe from sshd may be merely inherited.
+    assert fleet.laptop.run(f"echo data | ssh lb {storing} 2>/dev/null || echo $?", USER) == "2\n"
 
 
 def test_a_background_job_outlives_the_handler_service(fleet):

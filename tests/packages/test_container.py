@@ -42,8 +42,8 @@ class Container:
                 *sources, target = rest.split()
                 files = [file for source in sources for file in ROOT.glob(source)]
                 subprocess.run(["install", "-Dt", f"{self.root}{target}", *files], check=True)
-            case "RUN":  # the base system has the package lists, and there is no network to update them
-                local = rest.replace("apt-get update && ", "").replace(" /var/lib/apt/lists/*", "")
+            case "RUN":  # the base system has the dependencies, and there is no network to get package lists
+                local = rest.replace("apt-get update && ", "")
                 with self.start(local) as process:
                     try:
                         assert process.wait(RUN_S) == 0

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.packages.conftest import INSTALL, invocation
+from tests.packages.conftest import invocation
 from tests.support.booted import Booted, Machine
 
 WITHIN_S = 15.0
@@ -37,12 +37,12 @@ test "$(ls '/run/gossipd-units/{}' 2>&1)" = planned && exec date +%s.%N >/root/p
 
 
 @pytest.fixture(scope="module")
-def machine(packages) -> Iterator[Machine]:
-    with Booted(["web1"], packages) as network:
+def machine(installed) -> Iterator[Machine]:
+    with Booted(["web1"], layers=installed) as network:
         machine = network.machines["web1"]
         for name, text in UNITS.items():
             machine.write(f"/etc/systemd/system/{name}", text)
-        machine.run(f"{INSTALL} && systemctl daemon-reload && systemctl enable --now gossipd app real")
+        machine.run("systemctl daemon-reload && systemctl enable --now gossipd app real")
         machine.run("systemctl enable --now gossipd-drain@app")
         yield machine
 

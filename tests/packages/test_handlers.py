@@ -62,10 +62,9 @@ WEB = "[Service]\nExecStart=/bin/sleep 1000\nExecReload=/bin/touch /run/reloaded
 
 
 @pytest.fixture(scope="module")
-def machine(packages):
-    with Booted(["web1"], packages) as network:
+def machine(installed):
+    with Booted(["web1"], layers=installed) as network:
         machine = network.machines["web1"]
-        machine.run(INSTALL)
         machine.write("/etc/gossipd/handlers.toml", HANDLERS)
         machine.write("/etc/systemd/system/web.service", WEB)
         machine.run("systemctl daemon-reload; systemctl start web; systemctl enable --now gossipd")

@@ -6,7 +6,6 @@ import json
 
 import pytest
 
-from tests.packages.conftest import INSTALL
 from tests.support.booted import Booted
 
 SOON_S = 15.0
@@ -14,9 +13,9 @@ DROP_IN = "/etc/systemd/system/gossipd.service.d/test.conf"
 
 
 @pytest.fixture(scope="module")
-def booted(packages):
-    with Booted(["web1"], packages) as network:
-        network.machines["web1"].run(f"{INSTALL}; useradd -m ann")
+def booted(installed):
+    with Booted(["web1"], layers=installed) as network:
+        network.machines["web1"].run("useradd -m ann")
         yield network.machines["web1"]
 
 

@@ -82,9 +82,9 @@ def test_the_service_keeps_the_admins_state_until_the_package_is_removed(boot, n
     assert machine.run("ls /etc/gossipd").split() == ["own.toml"]
 
 
-def test_an_upgrade_that_refuses_the_settings_leaves_the_old_daemon_running(boot, newer):
-    (machine,) = boot("a")
-    machine.run(INSTALL + " && systemctl start gossipd")
+def test_an_upgrade_that_refuses_the_settings_leaves_the_old_daemon_running(boot, installed, newer):
+    (machine,) = boot("a", layers=installed)
+    machine.run("systemctl start gossipd")
     machine.write("/etc/gossipd/own.toml", "[node]\nnmae = 'x'\n")
     before = machine.run("systemctl show -P MainPID gossipd")
     for package in newer:
@@ -95,9 +95,9 @@ def test_an_upgrade_that_refuses_the_settings_leaves_the_old_daemon_running(boot
     machine.run("gossipctl members")
 
 
-def test_programs_can_import_the_client_and_the_launchers_ignore_other_copies(boot):
-    (machine,) = boot("a")
-    machine.run(INSTALL + " && systemctl start gossipd")
+def test_programs_can_import_the_client_and_the_launchers_ignore_other_copies(boot, installed):
+    (machine,) = boot("a", layers=installed)
+    machine.run("systemctl start gossipd")
     machine.run("python3 -c 'from gossipd.client import Client; Client(\"/run/gossipd/rpc.sock\").members()'")
     machine.run("cd /usr/local/lib/python3*/dist-packages && mkdir gossipd && echo 1/0 >gossipd/__init__.py")
     machine.run("gossipctl members && gossipd --version && systemctl restart gossipd")
@@ -171,12 +171,17 @@ def test_the_packages_ship_nothing_by_accident(packages):
     assert [path for path in paths if not re.fullmatch("|".join(SHIPPED), path)] == []
 
 
+def test_lintian_finds_no_error(packages):
+    done = subprocess.run(["lintian", "--info", *ROOT.glob("dist/*.deb")], capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_the_build_is_reproducible(packages: list[Path], tmp_path):
     """The second build runs in another directory, at another time, and with another locale and time zone."""
     tree = tmp_path / "other"
     subprocess.run(["cp", "-r", ROOT / "build/deb/gossipd", tree], check=True)
     subprocess.run(
-        ["dpkg-buildpackage", "--no-sign", "--build=binary"],
+        ["dpkg-buildpackage", "--no-sign", "--build=binary", "--ignore-builtin-builddeps"],
         cwd=tree,
         check=True,
         capture_output=True,

@@ -23,10 +23,8 @@ def test_the_first_cluster_page_is_accurate(boot, ipv6):
 
 
 @FAMILIES
-def test_haproxy_set_up_as_on_the_files_page_balances_while_backends_die_one_by_one(boot, ipv6):
-    lb, *webs = machines = boot("lb", "web1", "web2", "web3", ipv6=ipv6)
-    for machine in machines:
-        machine.run(INSTALL)
+def test_haproxy_set_up_as_on_the_files_page_balances_while_backends_die_one_by_one(boot, installed, ipv6):
+    lb, *webs = machines = boot("lb", "web1", "web2", "web3", ipv6=ipv6, layers=installed)
     line = lb.run("systemctl enable --now haproxy; gossipctl invite --uses 3").strip().splitlines()[-1]
     for web in webs:
         web.run(line)
@@ -66,11 +64,9 @@ def test_haproxy_set_up_as_on_the_files_page_balances_while_backends_die_one_by_
     served_by("web3")
 
 
-def test_a_cluster_formed_by_mdns_and_seeds_follows_the_guides_for_handlers_and_consul(boot):
-    machines = {machine.name: machine for machine in boot("web1", "web2", "web3")}
+def test_a_cluster_formed_by_mdns_and_seeds_follows_the_guides_for_handlers_and_consul(boot, installed):
+    machines = {machine.name: machine for machine in boot("web1", "web2", "web3", layers=installed)}
     web1, web2, _ = machines.values()
-    for machine in machines.values():
-        machine.run(INSTALL)
     generate, *install = (command for _, command, _ in commands_in(section_of("joining.md", "Share a key")))
     key = web1.run(f"cd /root; {generate}; cat gossipd.key")
     for machine in machines.values():

@@ -11,7 +11,6 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from tests.bench.stand_in import StandIn
-from tests.packages.conftest import INSTALL
 from tests.support.paths import ROOT
 from tests.support.processes import wait_until
 
@@ -32,9 +31,9 @@ UNBOUND_OUTAGE_S = 95
 
 
 @pytest.fixture
-def machine(boot):
-    [machine] = boot("lb")
-    machine.run(f"{INSTALL} && {UPSTREAM}")
+def machine(boot, installed):
+    [machine] = boot("lb", layers=installed)
+    machine.run(UPSTREAM)
     machine.write("/etc/gossipd/node.toml", NODE)
     machine.write("/etc/nginx/sites-available/default", r'server { listen 8080; return 200 "$server_addr\n"; }')
     machine.run("rm -f /etc/resolv.conf; echo nameserver 127.0.0.1 >/etc/resolv.conf")

@@ -55,12 +55,14 @@ def test_changed_settings_take_effect_on_reload_and_an_invalid_file_changes_noth
     wait_until_whole(cluster)
 
 
+@pytest.mark.alone
 def test_a_restart_succeeds_and_is_not_noticed(cluster):
     with unnoticed(cluster, "web1"):
         cluster.machines["web1"].run("systemctl restart gossipd")
     assert "Failed with result" not in cluster.machines["web1"].run("journalctl -u gossipd")
 
 
+@pytest.mark.alone
 def test_a_restart_that_takes_three_more_seconds_is_not_noticed(cluster):
     web1 = cluster.machines["web1"]
     web1.write("/etc/systemd/system/gossipd.service.d/slow.conf", "[Service]\nExecStartPre=/bin/sleep 3\n")
@@ -72,6 +74,7 @@ def test_a_restart_that_takes_three_more_seconds_is_not_noticed(cluster):
         web1.run("rm -r /etc/systemd/system/gossipd.service.d; systemctl daemon-reload")
 
 
+@pytest.mark.alone
 def test_an_upgrade_is_not_noticed_and_event_streams_resume(cluster, newer):
     web1 = cluster.machines["web1"]
     for package in newer:
@@ -83,6 +86,7 @@ def test_an_upgrade_is_not_noticed_and_event_streams_resume(cluster, newer):
     assert "hello" in events.communicate(timeout=20)[0]
 
 
+@pytest.mark.alone
 def test_a_crash_is_not_noticed_if_the_daemon_is_soon_back(cluster):
     """The daemon acknowledges each ping before it reads the next, so it can die with at most one that it has read."""
     web1 = cluster.machines["web1"]

@@ -27,8 +27,8 @@ interval = "200ms"
 
 
 @pytest.fixture(scope="module")
-def site(packages) -> Iterator[Site]:
-    with Booted([BY_DNS, "web1", "web2"], packages) as network:
+def site(installed) -> Iterator[Site]:
+    with Booted([BY_DNS, "web1", "web2"], layers=installed) as network:
         site = Site(network)
         site.set_up()
         yield site

@@ -12,7 +12,6 @@ import dns.message
 import dns.query
 
 from gossipd.config.sections import DNS_PORT
-from tests.packages.conftest import INSTALL
 from tests.packages.guides import follow
 from tests.soak.balancing import REQUEST_TIMEOUT_S, Load, request
 from tests.support.booted import Booted, Machine
@@ -30,13 +29,11 @@ class Site:
     """Web servers with nginx, which responds with the name of its machine, behind one or two balancers."""
 
     def __init__(self, network: Booted) -> None:
-        """Install the packages and form a cluster. It has BY_DNS, web1, web2, and optionally web3 or BY_RENDER."""
+        """Form a cluster of machines with the packages: BY_DNS, web1, web2, and optionally web3 or BY_RENDER."""
         self.balancers = [one for name, one in network.machines.items() if name in (BY_DNS, BY_RENDER)]
         self.servers = [one for name, one in network.machines.items() if name.startswith("web")]
         self.machines = {machine.name: machine for machine in (*self.balancers, *self.servers)}
         self.lb, self.web1, self.web2 = (self.machines[name] for name in (BY_DNS, "web1", "web2"))
-        for machine in self.machines.values():
-            machine.run(INSTALL)
         accept = self.lb.run("systemctl enable --now haproxy; gossipctl invite --uses 3").strip().splitlines()[-1]
         for machine in (*self.servers, *self.balancers[1:]):
             machine.run(accept)

@@ -13,27 +13,14 @@ from tests.support.paths import ROOT
 from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import a_member
 
-INTERPRETER = {name for name in sys.stdlib_module_names if name.startswith("_")} | {
-    "builtins",
-    "sys",
-    "marshal",
-    "posix",
-    "zipimport",
-    "time",
-    "codecs",
-    "encodings",
-    "encodings.aliases",
-    "encodings.utf_8",
-    "io",
-    "abc",
-    "stat",
-    "posixpath",
-    "genericpath",
-    "os",
-    "os.path",
-    "__main__",
-    "errno",
-}
+
+def imported_by(modules: str) -> set[str]:
+    """Return all modules that a fresh interpreter has once it has imported these. They differ between versions."""
+    script = f"import sys, {modules}; print(*sys.modules)"
+    return set(subprocess.check_output([sys.executable, "-IS", "-c", script], text=True).split())
+
+
+INTERPRETER = {name for name in sys.stdlib_module_names if name.startswith("_")} | imported_by("errno, os, time")
 MEMBERS_MAY_IMPORT = {
     "__future__",
     "_socket",
@@ -118,11 +105,9 @@ def gossipctl(daemon, line, script=SCRIPT):
 
 
 def test_json_output_adds_only_the_json_package_and_its_dependencies(tmp_path):
-    script = "import json, sys; print(*sys.modules)"
-    with_json = subprocess.run([sys.executable, "-IS", "-c", script], capture_output=True, text=True, check=True)
     with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
         shown, imported = gossipctl(daemon, "members -o json")
-    assert "alpha" in shown and imported - INTERPRETER - MEMBERS_MAY_IMPORT - set(with_json.stdout.split()) == set()
+    assert "alpha" in shown and imported - INTERPRETER - MEMBERS_MAY_IMPORT - imported_by("json") == set()
 
 
 @pytest.mark.parametrize("format", ["table", "wide"])

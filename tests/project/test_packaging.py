@@ -50,7 +50,9 @@ def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a new git repository with a copy of the sources, committed at a known time."""
     need_program("git", "the version of packages")
     directory = tmp_path_factory.mktemp("build") / "gossipd"
-    shutil.copytree(ROOT, directory, ignore=shutil.ignore_patterns("__pycache__", ".git", ".venv", "build", "dist"))
+    shutil.copytree(
+        ROOT, directory, ignore=shutil.ignore_patterns("__pycache__", ".git", ".venv", ".*_cache", "build", "dist")
+    )
     git(directory, "init", "-q")
     git(directory, "add", "-A")
     commit(directory, COMMITTED)
@@ -106,11 +108,13 @@ def test_the_version_of_a_download_is_that_of_its_commit(clone, tmp_path):
     assert version_of(tmp_path / "archive") == BUILT_VERSION
 
 
+@pytest.mark.slow
 def test_copies_without_git_still_have_a_version(clone, tmp_path):
-    shutil.copytree(clone, tmp_path / "copy", ignore=shutil.ignore_patterns(".git"))
+    shutil.copytree(clone, tmp_path / "copy", ignore=shutil.ignore_patterns(".git", "PKG-INFO"))
     assert version_of(tmp_path / "copy") == gossipd.__version__
 
 
+@pytest.mark.slow
 def test_the_version_is_written_wherever_a_package_has_it(clone, tmp_path):
     names = ("gossipd/__init__.py", "packaging/debian/changelog", "packaging/rpm/gossipd.spec")
     copies = [shutil.copy(clone / name, tmp_path) for name in names]
@@ -365,6 +369,7 @@ def test_the_playbook_creates_the_directory_of_the_key_before_it_names_the_key()
     assert '{path: /etc/credstore, state: directory, mode: "0700"}' in before
 
 
+@pytest.mark.slow
 def test_the_package_holds_all_modules_and_what_they_read_and_nothing_else(wheel):
     files = {
         str(path.relative_to(ROOT))
@@ -374,6 +379,7 @@ def test_the_package_holds_all_modules_and_what_they_read_and_nothing_else(wheel
     assert {name for name in wheel.namelist() if ".dist-info/" not in name} == files
 
 
+@pytest.mark.slow
 def test_the_entry_points_name_existing_functions(wheel):
     (points,) = [name for name in wheel.namelist() if name.endswith("/entry_points.txt")]
     targets = re.findall(r"^(\w+) = ([\w.]+):(\w+)$", wheel.read(points).decode(), re.MULTILINE)

@@ -23,7 +23,7 @@ def tracked_files() -> list[Path]:
         paths = [ROOT / name for name in listed.stdout.split("\0") if name]
     else:
         generated = {".venv", "build", "dist", "__pycache__", ".git"}
-        paths = [path for path in ROOT.rglob("*") if path.is_file() and not generated & set(path.parts)]
+        paths = [path for path in ROOT.rglob("*") if not generated & set(path.relative_to(ROOT).parts)]
     return [path for path in paths if path.is_file() and b"\0" not in path.read_bytes()[:8000]]
 
 

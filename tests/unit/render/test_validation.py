@@ -156,7 +156,8 @@ def test_an_included_file_that_the_script_names_may_be_missing_and_an_impossible
     (tmp_path / "t.j2").write_text('{% include "sub/made" %}{% include "a\\x00" %}')
     findings = validate_templates("touch made; gossipctl render t.j2 out", str(tmp_path))
     assert findings.skipped == [f"template {tmp_path}/sub/made, because the script seems to create it"]
-    assert findings.warnings == [f"{tmp_path}/t.j2:1: {tmp_path}/a\0: embedded null byte"]
+    (warning,) = findings.warnings  # Its end is Python's message, which differs between versions.
+    assert warning.startswith(f"{tmp_path}/t.j2:1: {tmp_path}/a\0: ") and "embedded null" in warning
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,43 @@
+"""An ordinary user follows the README's installation on machines that have only systemd and sudo."""
+
+from __future__ import annotations
+
+import re
+import shutil
+
+from tests.packages.guides import SECRET, lines
+from tests.support.booted import MINIMAL, Booted
+from tests.support.pages import BLOCK, section_of
+from tests.support.paths import ROOT
+
+USER = "ann"
+CLONE = "srv/gossipd"
+BUILD_S = 600.0  # This only ends a hang.
+COMMAND = re.compile(r"^(web[12])\$ (.*)\n((?:(?!\w+\$ ).*\n)*)", re.MULTILINE)
+
+
+def test_the_commands_build_and_install_the_packages_and_form_a_cluster(packages):
+    install, join = BLOCK.findall(section_of("../README.md", "Install"))[:2]
+    with Booted(["web1", "web2"], layers=[MINIMAL]) as network:
+        web1, web2 = network.machines.values()
+        for machine in (web1, web2):
+            assert machine.output("command -v make python3 gcc") == ""
+            machine.run(f"useradd --create-home {USER}; echo 127.0.1.1 {machine.name} >>/etc/hosts")
+            machine.write(f"/etc/sudoers.d/{USER}", f"{USER} ALL=(ALL:ALL) NOPASSWD: ALL\n", 0o440)
+            machine.write("/etc/apt/apt.conf.d/yes", 'APT::Get::Assume-Yes "true";\n')
+        shutil.copytree(ROOT, web1.root / CLONE, ignore=shutil.ignore_patterns(".*", "build", "dist", "__pycache__"))
+        web1.run(f"chown -R {USER} /{CLONE}")
+
+        with web1.start(f"set -e; cd /{CLONE}\n{install}", USER) as build:
+            output, _ = build.communicate(timeout=BUILD_S)
+        assert build.returncode == 0, output
+        web1.run("! dpkg --status build-essential")
+        shutil.copytree(web1.root / CLONE / "dist", web2.root / CLONE / "dist")
+        web2.run(f"cd /{CLONE}; {install.splitlines()[-1]}", USER)
+
+        (_, invite, invited), (_, accept, accepted) = COMMAND.findall(join.replace("10.0.0.5", web1.host.host))
+        output = web1.run(invite, USER)
+        (secret,) = SECRET.findall(output)
+        assert lines(output) == lines(SECRET.sub(secret, invited))
+        assert web2.run(SECRET.sub(secret, accept), USER) == accepted
+        assert web1.run("sudo gossipctl status --wait 1m --members 2", USER).endswith("2 members, all is well\n")
