@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import tomllib
 from collections import Counter
@@ -17,10 +18,10 @@ PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 
 @cache
 def tracked_files() -> list[Path]:
-    """Return the text files that git tracks. Outside a git checkout, return all that are not generated."""
-    listed = subprocess.run(["git", "-C", str(ROOT), "ls-files", "-z"], capture_output=True, text=True)
-    if listed.returncode == 0 and listed.stdout:
-        paths = [ROOT / name for name in listed.stdout.split("\0") if name]
+    """Return the text files that git tracks. Without git, return all that are not generated."""
+    if (ROOT / ".git").exists() and shutil.which("git"):
+        listed = subprocess.check_output(["git", "-c", "safe.directory=*", "ls-files", "-z"], cwd=ROOT, text=True)
+        paths = [ROOT / name for name in listed.split("\0") if name]
     else:
         generated = {".venv", "build", "dist", "__pycache__", ".git"}
         paths = [path for path in ROOT.rglob("*") if not generated & set(path.relative_to(ROOT).parts)]
