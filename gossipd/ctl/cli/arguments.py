@@ -19,8 +19,8 @@ Values = dict[str, str | bool | list[str]]
 
 TIMEOUT_MIN_S = 0.001  # a time limit of 0 would mean that there is none
 DURATION_MAX_S = 1e9  # about 31 years; longer durations overflow the system's timers
-# Nobody means durations as long as these, so in `query report --timeout 5 day`, the last word is the payload.
-IMPLAUSIBLE_S = {"timeout": 86_400.0, "wait": 86_400.0, "pause": 3 * 86_400.0}
+# Nobody waits this long for a query, so in `query report --timeout 5 day`, the last word is the payload.
+IMPLAUSIBLE_S = 86_400.0
 
 # These commands send the signed query exec.
 EXEC_COMMANDS = ("exec", "copy", "cancel")
@@ -277,7 +277,9 @@ def _reject_split_value(option: Option, word: str, arguments: Arguments) -> None
     if option.metavar in ("DURATION", "TIME"):
         from gossipd.model.durations import continues_duration
 
-        is_split = continues_duration(arguments.text(option.key), word, IMPLAUSIBLE_S.get(option.key, DURATION_MAX_S))
+        is_time_limit = option.key == "timeout" or (arguments.name, option.key) == ("query", "wait")
+        limit_s = IMPLAUSIBLE_S if is_time_limit else DURATION_MAX_S
+        is_split = continues_duration(arguments.text(option.key), word, limit_s)
     else:
         is_split = option.metavar == "N" and word in ("%", "percent")
     if is_split:

@@ -70,8 +70,7 @@ def run_query(
 
         # The command that resumes the run has no filters, so it must not name a dead member that lacks the tag.
         names = targets.member_names.difference(targets.selected_by_accident() if options.is_exec else ())
-        stopped = StoppedRun(arguments, options, summary)
-        stopped.report(typed_payload, names, targets.nodes or (), needs_force=summary.needs_force)
+        StoppedRun(arguments, options, summary).report(typed_payload, names, targets.nodes or ())
     if isinstance(summary.interruption, KeyboardInterrupt):
         return Exit.INTERRUPTED
     return view.exit_status() or _exit_status(options, summary, targets.filter_error)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from enum import IntEnum
+from itertools import pairwise
 
 from gossipd.model.shell import interpreter_of
 
@@ -17,21 +18,29 @@ NESTING_MAX = 4  # how many levels of `sh -c` and command substitution are exami
 # These programs read no input unless an argument names it.
 _IGNORING = """: [ cd chmod chown cp date df du echo exit false for free hostname id journalctl kill ln ls mkdir mv
     pkill printf ps pwd reboot rm service set sleep systemctl test touch true uname uptime whoami""".split()
-# These programs turn their input into output, unless they have more than this number of operands.
+# These programs turn their input into output, unless they are given a file. Each has its options that take a value.
 _FILTERS = {
-    **dict.fromkeys("cat base64 dd envsubst head tail sort uniq gzip gunzip zcat bzip2 xz zstd".split(), 0),
-    **dict.fromkeys(("sed", "awk", "grep", "jq"), 1),
-    "tr": 2,
+    **dict.fromkeys("cat dd envsubst uniq gzip gunzip zcat bzip2 xz zstd jq tr".split(), ""),
+    "awk": "Ffv",
+    "base64": "w",
+    "cut": "bcdf",
+    "grep": "ABCefm",
+    "head": "cn",
+    "iconv": "ft",
+    "sed": "ef",
+    "sort": "kt",
+    "tail": "cn",
 }
-# With these arguments, the number of operands says nothing.
-_NO_FILTER = r"awk .*BEGIN|jq .*-\w*n|grep .*-\w*[rR]|(sed|grep) .*(-[ef]\S|--)|.* --version"
+# With these arguments, they may need neither input nor a file.
+_NO_FILTER = r"awk .*BEGIN|jq .*-\w*n|grep .*-\w*[rR]|.* --version"
 _STORING = ("tee", "sponge")
-_INPUT_NAMES = ("-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0", "if=/dev/stdin")
+_OWN_INPUT = r"/dev/stdin|/fd/0|<&0"
 _GROUP_ENDS = {"(": ")", "{": "}", "if": "fi", "case": "esac", "for": "done", "while": "done", "until": "done"}
 
-_PREFIXES = ("sudo", "doas", "env", "exec", "command", "nice", "nohup", "time", "timeout", "stdbuf", "busybox")
+_PREFIXES = ("sudo", "doas", "env", "exec", "nice", "nohup", "time", "timeout", "stdbuf", "busybox")
 _HERE_DOCUMENT = r"""(?ms)((?<!<)<<-?[ \t]*['"\\]?([A-Za-z_][\w.-]*+)[^\n]*+)\n.*?(?:^\t*\2$|\Z)"""
 _SUBSTITUTION = r"[$<>]\((?:[^()]|\([^()]*+\))*+\)|`[^`]*+`"
+_QUOTED = r"""(?s)'([^']*+)'|"((?:\\.|[^"\\])*+)"|\\(.)"""
 _WORD = rf"""(?:{_SUBSTITUTION}|[^\s;&|()<>'"\\]|\\.|'[^']*+'|"(?:\\.|[^"\\])*+")++"""
 _TOKEN = rf"""(?sx) \#[^\n]* | \\\n | (?P<redirection>[\d&]?[<>]{{1,3}}[&|]?) [ \t]* (?P<target>{_WORD})
     | (?P<word>{_WORD}) | (?P<operator>\|\| | \|&? | \(\) | [;&()\n])"""
@@ -61,7 +70,7 @@ def find_input_use(script: str, depth: int = 0) -> InputUse:
     interpreter = " ".join(interpreter_of(script)).split()
     if depth > NESTING_MAX or (interpreter and not any(_name(word) in SHELLS for word in interpreter)):
         return InputUse.UNKNOWN
-    use = InputUse.IGNORES
+    use = InputUse.UNKNOWN if re.search(_OWN_INPUT, script) else InputUse.IGNORES
     for command in _split(script):
         if not command.has_other_input:
             use = max(use, _judge(command, depth))
@@ -73,15 +82,18 @@ def find_input_use(script: str, depth: int = 0) -> InputUse:
 
 
 def _split(script: str) -> list[_Command]:
+    script = re.sub(_HERE_DOCUMENT, r"\1", script)
+    script = re.sub(r"\bfunction\s+([\w-]+)\s+\{", r"\1() {", script)
     commands = [_Command([])]
     groups: list[tuple[str, int, bool]] = []  # for each open group: its last word, its start, and has_other_input
-    for token in re.finditer(_TOKEN, re.sub(_HERE_DOCUMENT, r"\1", script)):
+    for token in re.finditer(_TOKEN, script):
         command = commands[-1]
         keyword = token["operator"] or ("" if command.words else token["word"])
         if token["redirection"]:
             is_kept = re.fullmatch(r"[1&]?>[>|]?", token["redirection"]) and token["target"] != "/dev/null"
+            is_replaced = token["redirection"].startswith(("<", "0<")) and not re.search(_OWN_INPUT, token[0])
             for part in command.parts:
-                part.has_other_input |= token["redirection"].startswith(("<", "0<"))
+                part.has_other_input |= is_replaced
                 part.is_output_kept |= bool(is_kept)
         elif keyword in _GROUP_ENDS:
             groups.append((_GROUP_ENDS[keyword], len(commands) - 1, command.has_other_input))
@@ -107,33 +119,42 @@ def _split(script: str) -> list[_Command]:
 
 
 def _judge(command: _Command, depth: int) -> InputUse:
-    if any("$(cat)" in word and not word.startswith("'") for word in command.words):
+    if any(re.search(r"\$\((cat|< */dev/stdin)\)", word) and not word.startswith("'") for word in command.words):
         return InputUse.STORES
-    words = [re.sub(r"""(?s)^(['"])(.*)\1$""", r"\2", word) for word in command.words]
+    words = [re.sub(_QUOTED, r"\1\2\3", word) for word in command.words]
     path, *arguments = _without_prefixes(words) or [":"]
     program = _name(path)
-    names_input = any(word in _INPUT_NAMES for word in arguments)
+    names_input = any(word == "-" or re.search(_OWN_INPUT, word) for word in arguments)
     operands = [word for word in arguments if not word.startswith("-")]
     if program in (*SHELLS, "su"):
-        scripts = [text for flag, text in zip(arguments, arguments[1:], strict=False) if re.fullmatch(r"-\w*c", flag)]
+        scripts = [text for flag, text in pairwise(arguments) if re.fullmatch(r"-\w*c", flag)]
         return find_input_use(scripts[0], depth + 1) if scripts else InputUse.UNKNOWN
     if (program in _STORING and operands) or (program in ("cp", "install", "crontab") and names_input):
         return InputUse.STORES
     if program == "tar" and arguments and re.fullmatch(r"-?\w*x\w*", arguments[0]):
         has_archive = "f" in arguments[0] or any(re.match(r"-\w*f|--file", word) for word in arguments)
         return InputUse.UNKNOWN if has_archive and not names_input else InputUse.STORES
-    if program in ("head", "tail", "base64"):
-        operands = [word for word in operands if not word.lstrip("+").isdigit()]
-    elif program == "dd":
-        operands = [word for word in arguments if word.startswith("if=")]
     if program in _FILTERS:
-        if not names_input and len(operands) > _FILTERS[program]:  # the values of options look like files too
-            return InputUse.IGNORES if program == "cat" else InputUse.UNKNOWN
+        if not names_input and _names_file(program, arguments):
+            return InputUse.UNKNOWN
         needs_no_input = re.match(_NO_FILTER, " ".join([program, *arguments]))
         is_kept = command.is_output_kept or any(word.startswith("of=") for word in arguments)
         return InputUse.STORES if is_kept and not needs_no_input else InputUse.UNKNOWN
     is_ignored = program in _IGNORING and not names_input and "--stdin" not in arguments
     return InputUse.IGNORES if is_ignored else InputUse.UNKNOWN
+
+
+def _names_file(program: str, arguments: list[str]) -> bool:
+    """Return True if the arguments of one of the _FILTERS name a file for it to read."""
+    if program in ("dd", "tr", "envsubst"):
+        return any(word.startswith("if=") for word in arguments)
+    with_value = [f"-{letter}" for letter in _FILTERS[program]]
+    operands = [
+        word for before, word in pairwise(["", *arguments]) if not word.startswith("-") and before not in with_value
+    ]
+    if program in ("awk", "grep", "jq", "sed") and not any(re.match("--?[ef]|--regexp=", word) for word in arguments):
+        return len(operands) > 1  # the first one is an expression
+    return bool(operands)
 
 
 def _without_prefixes(words: list[str]) -> list[str]:

@@ -98,8 +98,8 @@ class NodeList:
         """Return True if an unknown name could be an operator, or the name of a member with one, unlike `app@old`."""
         if _could_be_host(name):
             return False
-        is_operator = name.isalpha() or not (name[:1] + name[-1:]).isalnum() or any(sign in name for sign in "!&^*?")
-        return is_operator or name.endswith(tuple(self._known))
+        is_operator = name.isalpha() or not (name[:1] + name[-1:]).isalnum() or any(sign in name for sign in "!&^*?=")
+        return is_operator or name.lower().startswith("not:") or name.endswith(tuple(self._known))
 
     def _reject(self, unknown: list[str]) -> None:
         """Raise UsageError if there are `unknown` names, which may be the operators of another tool."""

@@ -59,14 +59,12 @@ class StoppedRun:
         self._summary = summary
         self._wait_s = options.plan.wait_s
 
-    def report(
-        self, payload: bytes | None, member_names: set[str], typed_order: Sequence[str] = (), needs_force: bool = False
-    ) -> None:
+    def report(self, payload: bytes | None, member_names: set[str], typed_order: Sequence[str] = ()) -> None:
         """Print the reason and the command that resumes the run, unless the run is complete.
 
         The command selects only members that are not known to have succeeded, and by name alone, because the script
-        may have changed their tags. It is the end of a line, so that it can be copied. With `needs_force`, a second
-        command for a standby precedes it.
+        may have changed their tags. It is the end of a line, so that it can be copied. If a standby may have stopped
+        the run, a command with --force precedes it.
         """
         summary = self._summary
         remaining = summary.unsuccessful(self._options.requires_handler) + summary.missed + summary.not_asked
@@ -77,7 +75,7 @@ class StoppedRun:
         if remaining:
             self._log(remaining, payload, member_names)
             self._warn_before_resuming(set(remaining), payload)
-            if needs_force:
+            if summary.needs_force:
                 warn_verbatim(STANDBY_NOTE, self._command(remaining, payload, member_names, "--force"))
             command = self._command(remaining, payload, member_names)
             warn_verbatim(f"stopped: {self._reason()}. To resume:", command)
@@ -148,9 +146,10 @@ class StoppedRun:
             )
         not_back = [member.node for member in summary.not_back]
         if left_out := [name for name in not_back if name not in remaining]:
+            exception = ", except for a standby" if summary.needs_force else ""
             warn(
                 "note: the command below does not repeat or verify the batches that are done; "
-                f"resume only when {clause(left_out, 'is', 'are')} back"
+                f"resume only when {clause(left_out, 'is', 'are')} back{exception}"
             )
         if payload and self._as_argument(payload) is None:
             what = "script" if self._options.is_exec else "payload"

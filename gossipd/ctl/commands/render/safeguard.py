@@ -33,9 +33,8 @@ EARLIER_SUFFIX = "service-name"  # Earlier versions recorded only the name of th
 TAG_LENGTH_MIN = 4  # A shorter value, such as a number, may be in a text by chance, and so identifies no server.
 ON_PURPOSE = "to allow that, run it once with --allow-empty"
 
-_VOLATILE = dict.fromkeys(
-    ("since", "rtt_ms", "incarnation", "state", "reason")
-)  # These count only if the text changes.
+# These are worth a new record only if the text changes.
+_VOLATILE = dict.fromkeys(("since", "rtt_ms", "incarnation", "state", "reason"))
 
 
 class Safeguard:

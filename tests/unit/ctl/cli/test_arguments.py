@@ -171,7 +171,7 @@ def test_a_warning_is_reported_once_with_its_command_apart():
         *(f"query deploy --batch 1 --pause {value}" for value in ("2 min", "1.5 Hours", "1m 30s", "1h30 m", "2 min.")),
         *("query --timeout=500 milliseconds deploy", "query deploy --batch 25 %", "drain --wait 2 m"),
         *("--timeout 5 s members", "exec --timeout 2 min -- true", "forget --failed-for 1d 12h"),
-        *("query a --timeout 23 hours", "query a --pause 1 day", "forget --failed-for 5 weeks"),
+        *("query a --timeout 23 hours", "query a --pause 3 days", "drain --wait 1 day", "forget --failed-for 5 weeks"),
     ],
 )
 def test_a_value_that_a_space_has_split_is_refused(line):
@@ -189,8 +189,8 @@ def test_a_value_that_a_space_has_split_is_refused(line):
         "a --timeout 1m 42",
         "a --timeout 2 m1",
         "a --timeout 2 us",
-        *("a --timeout 5 day", "a --timeout 1 d", "a --timeout 24 hour", "a --wait 30 Month", "a --pause 3 day"),
-        *("a --pause 0 day", "a --pause 1 week", "a --timeout 5 y"),
+        *("a --timeout 5 day", "a --timeout 1 d", "a --timeout 24 hour", "a --wait 30 Month"),
+        *("a --pause 0 day", "a --timeout 5 y"),
     ],
 )
 def test_any_other_word_after_a_duration_is_an_argument(line):

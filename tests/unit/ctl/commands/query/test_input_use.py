@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import shlex
+
 import pytest
 
-from gossipd.ctl.commands.query.input_use import InputUse, find_input_use
+from gossipd.ctl.commands.query.input_use import NESTING_MAX, InputUse, find_input_use
 
 
 @pytest.mark.parametrize(
@@ -15,7 +17,8 @@ from gossipd.ctl.commands.query.input_use import InputUse, find_input_use
         *("cd d && cat >f; reload", "false || cat >f", "(umask 77; cat >f)", "{ date; cat; } >f", "bash -ec 'cat >f'"),
         *("if true; then cat >f; fi", "#!/bin/sh\n# it's new\ncat >f", "cat >a <<E\nit's\nE\ncat >f"),
         *("sed 's/a/b/' >f", "base64 -d >f", "head -n 5 >f", "install -m 644 /dev/stdin f", "crontab -", "tar xzC d"),
-        'echo "$(cat)" >f',
+        *('echo "$(cat)" >f', 'echo "$(</dev/stdin)" >f', "cat </dev/stdin >f", "cat <&0 >f", "tr a b >f"),
+        *("sed -e s/a/b/ -e s/c/d/ >f", "cut -d , -f1 >f", "sort -k 2 >f", "iconv -t utf8 >f", "awk -F : 1 >f"),
     ],
 )
 def test_a_script_that_stores_its_input(script):
@@ -25,7 +28,7 @@ def test_a_script_that_stores_its_input(script):
 @pytest.mark.parametrize(
     "script",
     [
-        *("uptime", "sudo systemctl restart tee", "echo 'cat >f' # ; tee f", "cat a >f", "echo $(hostname) >>f"),
+        *("uptime", "sudo systemctl restart tee", "echo 'cat >f' # ; tee f", "echo $(hostname) >>f"),
         *("date | tee f", "date |\n tee f", "cat <a >f", "cat >f <<<x", "cat >f <<-'E'\ntee f\n\tE", "exec <a; cat >f"),
         *("date | (cd d; cat >f)", "{ cat >f; } <a", "date | sh -c 'cat >f'"),
     ],
@@ -40,8 +43,16 @@ def test_a_script_that_ignores_its_input(script):
         *("./deploy", "date; psql", "sh", "sudo -s", "cat", "cat >/dev/null", "cat | wc -c", "echo $(head -1) >f"),
         *("grep 500 log >f", "grep -r x >f", "jq -n 1 >f", "dd if=a of=f", "tar cf - d >f", "tar -x -f a"),
         *("exec > >(tee log); date", "#!/usr/bin/python3\ntee = 1", "while read x; do echo $x; done"),
-        "log() { tee f; }; date | log",
+        *("log() { tee f; }; date | log", "function log { cd d; tee f; }; date | log", "command -v tee sponge"),
+        *("cat a >f", "cat $1 >f", "sed -e s/a/b/ a >f", "grep --regexp=x a >f", "sort -k 2 a >f"),
     ],
 )
 def test_any_other_script_is_unknown(script):
     assert find_input_use(script) is InputUse.UNKNOWN
+
+
+def test_nested_shells_are_examined_up_to_a_limit():
+    script = "cat >f"
+    for expected in [InputUse.STORES] * NESTING_MAX + [InputUse.UNKNOWN]:
+        script = f"sh -c {shlex.quote(script)}"
+        assert find_input_use(script) is expected

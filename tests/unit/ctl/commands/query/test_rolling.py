@@ -278,7 +278,7 @@ def test_a_run_that_a_standby_stops_prints_a_command_that_finishes_it(ctl, clust
     cluster.add("a", {"service:db": "1"})
     cluster.add("b", {"service:db": "1:down:refused"})
     code, _, err = ctl("query", f"--node={nodes}", "--batch=1", "--wait=1", "x")
-    (line,) = [line for line in err.splitlines() if "standby" in line]
+    (line,) = [line for line in err.splitlines() if "finish the run" in line]
     assert (code, ctl(*shlex.split(line.partition(": gossipctl ")[2]))[0], cluster.batches()) == (4, 0, batches)
 
 
