@@ -88,7 +88,8 @@ def test_a_unit_without_its_drain_instance_is_down_and_each_command_says_how_to_
     web2 = site.web2
     web2.write("/etc/systemd/system/app.service", "[Service]\nExecStart=/bin/sleep 1000\n")
     web2.write("/etc/gossipd/app.toml", '[[service]]\nname = "app"\nport = 80\nunit = "app"\n')
-    web2.run("systemctl start app")
+    # gossipd-resume still polls after the restarts of earlier tests, and would start the instance once it is enabled.
+    web2.run("systemctl stop gossipd-resume; systemctl start app")
     for preparation in ("true", "systemctl enable gossipd-drain@app"):
         web2.run(preparation)
         assert ENABLE in web2.run("gossipd --check")
