@@ -47,9 +47,9 @@ def test_one_failure_fails_the_run_and_the_other_targets_still_run(tmp_path, tar
 
 
 def test_the_errors_are_repeated_at_the_end(tmp_path):
-    errors = ["___ test_a ___", "E   assert 4 == 0", "tests/a.py:7: AssertionError"]
+    errors = ["___ test_a ___", "E   assert 4 == 0", "tests/a.py:7: AssertionError", "FAILED a.py - assert 4"]
     _, lines, _ = run_ci(tmp_path, {"test.fails": "\n".join([*errors, "a captured log", ""])})
-    assert lines[-4:] == ["== make test: failed after N s", *errors]
+    assert lines[-5:] == ["== make test: failed after N s", *errors]
 
 
 def test_a_target_that_runs_out_of_time_is_reported_as_such(tmp_path):
