@@ -181,7 +181,7 @@ class Discovery:
         if not packet.response:
             self._receive_query(packet, source, link, now, out)
         elif source[1] == MDNS_PORT and (to_group or link.has(source[0])):  # RFC 6762 §6, §11
-            self._receive_response(packet, source[0], link, now, out)
+            self._receive_response(packet, source[0], link, to_group, now, out)
         else:
             self._count("mdns response not from this link")
 
@@ -199,7 +199,9 @@ class Discovery:
         self._timers.set(_Timer.ANNOUNCE, now)
 
     def goodbye(self, now: float, out: list[Action]) -> None:
-        """Withdraw this node's records (RFC 6762 §10.1)."""
+        """Withdraw this node's records (RFC 6762 §10.1), and drop a delayed response that would restore them."""
+        self._timers.cancel(_Timer.RESPOND)
+        self._pending_records = {}
         self._multicast_response(self.service.goodbye(), now, out)
 
     # --- announcements and queries ---
@@ -282,11 +284,15 @@ class Discovery:
 
     # --- received responses ---
 
-    def _receive_response(self, packet: Packet, source: str, link: Link, now: float, out: list[Action]) -> None:
+    def _receive_response(
+        self, packet: Packet, source: str, link: Link, to_group: bool, now: float, out: list[Action]
+    ) -> None:
         """Update the cache from the announcements and withdrawals in a response, and report the current peers."""
         for name in self.service.withdrawn(packet):
-            self.peers.forget(name)
+            self.peers.withdraw(name, now)
         for name, host, server in self.service.announced(packet):
+            if not to_group and self.peers.has_just_withdrawn(name, now):
+                continue  # unicast responses arrive on another socket, which may be read after that of the goodbye
             if not server.port or (":" in host) not in self._families or not link.may_have(host):
                 self._count("mdns address of no use")
             elif (host, server.port) != self.service.address:

@@ -431,6 +431,28 @@ def test_a_withdrawn_peer_is_forgotten(goodbye):
     assert host.found == []
 
 
+@pytest.mark.parametrize(
+    ("number", "to_group", "after_s", "is_found"),
+    [(2, False, 0.0, False), (2, False, 0.9, False), (2, False, 1.0, True), (2, True, 0.0, True), (3, False, 0, True)],
+)
+def test_a_unicast_response_that_the_goodbye_has_overtaken_is_ignored(number, to_group, after_s, is_found):
+    host = Host()
+    host.receive(node(2).goodbye(), at=5.0)
+    host.receive(announcement_of(number), to_group=to_group, at=5.0 + after_s)
+    assert bool(host.found) is is_found
+
+
+def test_a_delayed_response_does_not_announce_an_address_that_has_been_withdrawn():
+    host = Host()
+    host.run(10.0)
+    host.receive(SERF_ASKS, BOTH)
+    host.machine.move(("192.0.2.77", 7946), 10.0, [])
+    assert {action.data for action in of_type(host.run(20.0), SendResponse)} == {host.machine.service.announcement()}
+    host.receive(SERF_ASKS, BOTH)
+    (response,) = responses_in(host.run(21.0))
+    assert [record.host for record in response.records if record.type == A] == ["192.0.2.77"]
+
+
 def test_decoding_is_rate_limited_in_a_flood():
     host = Host()
     for number in range(1000):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gossipd.core.mdns.peers import Peers
+from gossipd.core.mdns.peers import PEERS_MAX, Peers
 
 BEA = ("192.0.2.2", 7946)
 
@@ -20,6 +20,13 @@ def test_a_full_cache_evicts_the_oldest_announcement():
     for address in (*crowd, crowd[0], BEA):
         peers.add("x", address, 120, address[0], "eth0", 0.0)
     assert {peer.address for peer in peers.current(0.0)} == {*crowd, BEA} - {crowd[1]}
+
+
+def test_only_the_latest_goodbyes_are_remembered():
+    peers = Peers()
+    for number in (*range(PEERS_MAX), 0, PEERS_MAX):
+        peers.withdraw(f"n{number}", 0.0)
+    assert [number for number in range(PEERS_MAX + 1) if not peers.has_just_withdrawn(f"n{number}", 0.0)] == [1]
 
 
 def test_the_time_to_live_is_capped():

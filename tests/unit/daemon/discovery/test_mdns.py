@@ -265,6 +265,8 @@ async def test_a_node_announces_itself_queries_responds_and_withdraws(monkeypatc
             assert bench.driver.report(send_query)["Links"] == [{"Family": "ipv4", "Interface": "eth0", "Trouble": ""}]
             assert len(querier.sent) == send_query
         bench.driver.withdraw()
+        await group.deliver(encode(replace(query, id=8)), ("127.0.0.2", 40000))
+        await trio.sleep(1.0)  # The third announcement would be due.
         assert {record.ttl for record in group.sent[-1][0].records} == {0}
     assert [record for record in caplog.records if record.levelname == "WARNING"] == []
 
