@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 
+from tests.packages.fleet import COMMAND
 from tests.packages.guides import SECRET, lines
 from tests.support.booted import MINIMAL, Booted
 from tests.support.pages import BLOCK, section_of
@@ -13,7 +13,6 @@ from tests.support.paths import ROOT
 USER = "ann"
 CLONE = "srv/gossipd"
 BUILD_S = 600.0  # This only ends a hang.
-COMMAND = re.compile(r"^(web[12])\$ (.*)\n((?:(?!\w+\$ ).*\n)*)", re.MULTILINE)
 
 
 def test_the_commands_build_and_install_the_packages_and_form_a_cluster(packages):
@@ -35,7 +34,7 @@ def test_the_commands_build_and_install_the_packages_and_form_a_cluster(packages
         shutil.copytree(web1.root / CLONE / "dist", web2.root / CLONE / "dist")
         web2.run(f"cd /{CLONE}; {install.splitlines()[-1]}", USER)
 
-        (_, invite, invited), (_, accept, accepted) = COMMAND.findall(join.replace("10.0.0.5", web1.host.host))
+        (_, invite, invited), (_, accept, accepted), *_ = COMMAND.findall(join.replace("10.0.0.5", web1.host.host))
         output = web1.run(invite, USER)
         (secret,) = SECRET.findall(output)
         assert lines(output) == lines(SECRET.sub(secret, invited))
