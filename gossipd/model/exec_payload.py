@@ -16,7 +16,7 @@ import shlex
 from base64 import encodebytes
 
 from gossipd.model.handlers import EXEC_QUERY, RUN_ID_DIGITS, is_run_id
-from gossipd.model.shell import has_bash_redirection, interpreter_of
+from gossipd.model.shell import BOURNE_SHELLS, has_bash_redirection, interpreter_of
 from gossipd.text import to_bytes, to_text
 
 INPUT_BYTES_MAX = 700 << 10  # in base64, this leaves 31 KB of a payload for the script and the signature
@@ -25,7 +25,6 @@ LOGGED_COMMAND_BYTES_MAX = 3000  # after quoting; with the other fields, this fi
 _BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "UTF-8", b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}
 _CANCEL_START = b"# gossipctl cancel "
 _CANCEL_END = b"\necho 'cannot cancel: this member has an earlier gossipd, or a handler without signers'; exit 1\n"
-_SHELLS = ("sh", "ash", "dash", "bash", "ksh", "zsh")
 # $1 is the script, and $2 a private directory. /dev/shm has room even if the disks are full. $3 has the options
 # -e and -u of the handler's shell, which also apply to a shell that is given none of its own.
 _SET_UP = """\
@@ -98,7 +97,7 @@ def compose_payload(script: bytes, input_data: bytes | None) -> bytes:
 
 
 def _run_with(interpreter: list[str]) -> str:
-    options = "${3-}" if interpreter[-1].rpartition("/")[2] in _SHELLS else ""
+    options = "${3-}" if interpreter[-1].rpartition("/")[2] in BOURNE_SHELLS else ""
     return f'{shlex.join(interpreter)} {options} "$2/script"'
 
 

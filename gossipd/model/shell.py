@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import re
 
+from gossipd.model.shell_tokens import skip_here_documents
+
 POSIX_SHELLS = ("sh", "dash")
+BOURNE_SHELLS = (*POSIX_SHELLS, "ash", "bash", "ksh", "zsh")  # These are known to accept the options -e and -u.
+SHELLS = (*BOURNE_SHELLS, "rbash", "ksh93", "mksh", "yash", "fish", "csh", "tcsh", "busybox")
 REDIRECTION_WARNING = (
     "has &>, which Debian's /bin/sh takes for & and >, so the command runs in the background and always succeeds; "
     "write >FILE 2>&1"
@@ -67,9 +71,7 @@ def has_bash_redirection(script: str) -> bool:
         if match.lastgroup == "delimiter":
             delimiters.append(match["delimiter"])
         elif match[0] == "\n":
-            for delimiter in delimiters:
-                end = re.compile(rf"^\t*{re.escape(delimiter)}$", re.MULTILINE).search(script, position)
-                position = end.end() if end else len(script)
+            position = skip_here_documents(script, position, delimiters)
             delimiters.clear()
         elif match[0] == closers[-1]:
             closers.pop()

@@ -1,33 +1,20 @@
 """Finds the `gossipctl render` commands in a shell script, without running it.
 
 This is no complete parser of the shell's language. It knows quoting, comments, redirections, lists, `cd` and
-`sh -c`, and leaves a word that the shell would expand as it is. `shlex` alone cannot tell a quoted `;` from a
-separator, and treats a newline as a space.
+`sh -c`, and leaves a word that the shell would expand as it is.
 """
 
 from __future__ import annotations
 
 import os
 import re
-import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-NESTING_MAX = 4  # Scripts inside scripts are followed to this depth.
+from gossipd.model.shell_tokens import NESTING_MAX, substitutions, tokens, unquote
+
 UNKNOWN_DIRECTORY = "$PWD"  # This stands for a working directory that only the shell would know.
 
-_WORD = r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|\$\([^()]*\)|`[^`]*`|[^\s;&|()<>'"`\\])+"""
-_TOKEN = re.compile(
-    rf"""
-      \#[^\n]* | \\\n
-    | <<-?[ \t]*['"\\]?(?P<delimiter>\w+)['"]?[^\n]*\n(?:.*?\n)??\t*(?P=delimiter)(?=\n|\Z)
-    | \d*[<>]+[&|]?[ \t]*{_WORD}
-    | (?P<separator>[;&|()\n])
-    | (?P<word>{_WORD})
-    """,
-    re.VERBOSE | re.DOTALL,
-)
-_SUBSTITUTION = re.compile(r"\$\(([^()]*)\)|`([^`]*)`")
 _EXPANDS = re.compile(r"[$`*?]|(^|/)~")
 _SCRIPT_OPTION = re.compile(r"-[a-z]*c|--command")  # sh, su and flock take a script after such an option.
 _KEYWORDS = ("if", "then", "else", "elif", "while", "until", "do", "{", "!")
@@ -54,9 +41,9 @@ def render_commands(script: str, directory: str, depth: int = 0) -> Iterator[Ren
         return
     outer_directories = []
     for raw_words, separator in _simple_commands(script):
-        for match in _SUBSTITUTION.finditer(" ".join(word for word in raw_words if not word.startswith("'"))):
-            yield from render_commands(match[1] or match[2] or "", directory, depth + 1)
-        words = [_unquote(word) for word in raw_words]
+        for inner in substitutions(" ".join(word for word in raw_words if not word.startswith("'"))):
+            yield from render_commands(inner, directory, depth + 1)
+        words = [unquote(word) for word in raw_words]
         while words and words[0] in _KEYWORDS:
             del words[0]
         if words[:1] == ["cd"]:
@@ -85,18 +72,12 @@ def _commands_in(words: list[str], directory: str, depth: int) -> Iterator[Rende
 def _simple_commands(script: str) -> Iterator[tuple[list[str], str]]:
     """Yield the words of each command, still quoted and without redirections, and the separator that follows it."""
     words: list[str] = []
-    for token in _TOKEN.finditer(script):
-        if token["word"]:
+    for token in tokens(script):
+        if token["target"] and token["target"].startswith(("<(", ">(")):
+            yield [token["target"]], ""  # The shell runs it apart from the command.
+        elif token["word"]:
             words.append(token["word"])
-        elif token["separator"] or token["delimiter"]:
-            yield words, token["separator"] or "\n"
+        elif token["operator"]:
+            yield words, token["operator"]
             words = []
     yield words, ""
-
-
-def _unquote(word: str) -> str:
-    """Remove the quotes and the line continuations from a word."""
-    try:
-        return " ".join(shlex.split(word.replace("\\\n", "")))
-    except ValueError:  # A command substitution has quotes of its own.
-        return word

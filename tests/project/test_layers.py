@@ -34,7 +34,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "core": ("errors", "text", "re2", "model"),
     "config": ("errors", "utf8_mode", "paths", "model", "core"),
     "client": ("cpython", "errors", "text", "paths", "memory_file", "msgpack_reader", "re2", "model"),
-    "render": ("errors", "in_place", "text", "client"),
+    "render": ("errors", "in_place", "text", "model", "client"),
     "daemon": (
         "errors",
         "text",

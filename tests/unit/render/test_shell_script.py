@@ -15,6 +15,11 @@ RENDER = "gossipctl render a b"
     ("script", "directory"),
     [
         (f"result=`{RENDER}`", "/etc"),
+        (f"diff c <({RENDER})", "/etc"),
+        (f"read -r line < <({RENDER})", "/etc"),
+        (f"result=$(test $(id -u) = 0 && {RENDER})", "/etc"),
+        (f"cat <<END && {RENDER}\ntext\nEND", "/etc"),
+        (f"update() {{ {RENDER} || exit; }}", "/etc"),
         (f"nothing=$(); {RENDER}", "/etc"),
         *((f"{word} cd sub; {RENDER}", "/etc/sub") for word in "if then else elif while until do { !".split()),
         *((f"/bin/{program} {RENDER}; {RENDER}", "/etc") for program in "printf logger chroot docker podman".split()),

@@ -10,10 +10,8 @@ import re
 from enum import IntEnum
 from itertools import pairwise
 
-from gossipd.model.shell import interpreter_of
-
-SHELLS = ("sh", "ash", "dash", "bash", "rbash", "ksh", "ksh93", "mksh", "yash", "zsh", "fish", "csh", "tcsh", "busybox")
-NESTING_MAX = 4  # how many levels of `sh -c` and command substitution are examined
+from gossipd.model.shell import SHELLS, interpreter_of
+from gossipd.model.shell_tokens import NESTING_MAX, substitutions, tokens, unquote
 
 # These programs read no input unless an argument names it.
 _IGNORING = """: [ cd chmod chown cp date df du echo exit false for free hostname id journalctl kill ln ls mkdir mv
@@ -38,12 +36,6 @@ _OWN_INPUT = r"/dev/stdin|/fd/0|<&0"
 _GROUP_ENDS = {"(": ")", "{": "}", "if": "fi", "case": "esac", "for": "done", "while": "done", "until": "done"}
 
 _PREFIXES = ("sudo", "doas", "env", "exec", "nice", "nohup", "time", "timeout", "stdbuf", "busybox")
-_HERE_DOCUMENT = r"""(?ms)((?<!<)<<-?[ \t]*['"\\]?([A-Za-z_][\w.-]*+)[^\n]*+)\n.*?(?:^\t*\2$|\Z)"""
-_SUBSTITUTION = r"[$<>]\((?:[^()]|\([^()]*+\))*+\)|`[^`]*+`"
-_QUOTED = r"""(?s)'([^']*+)'|"((?:\\.|[^"\\])*+)"|\\(.)"""
-_WORD = rf"""(?:{_SUBSTITUTION}|[^\s;&|()<>'"\\]|\\.|'[^']*+'|"(?:\\.|[^"\\])*+")++"""
-_TOKEN = rf"""(?sx) \#[^\n]* | \\\n | (?P<redirection>[\d&]?[<>]{{1,3}}[&|]?) [ \t]* (?P<target>{_WORD})
-    | (?P<word>{_WORD}) | (?P<operator>\|\| | \|&? | \(\) | [;&()\n])"""
 
 
 class InputUse(IntEnum):
@@ -76,17 +68,16 @@ def find_input_use(script: str, depth: int = 0) -> InputUse:
             use = max(use, _judge(command, depth))
         elif command.words == ["exec"]:  # it has replaced the input of all further commands
             return use
-    for text in re.findall(_SUBSTITUTION, script):
-        use = max(use, min(find_input_use(text[1:-1], depth + 1), InputUse.UNKNOWN))
+    for text in substitutions(script):
+        use = max(use, min(find_input_use(text, depth + 1), InputUse.UNKNOWN))
     return use
 
 
 def _split(script: str) -> list[_Command]:
-    script = re.sub(_HERE_DOCUMENT, r"\1", script)
     script = re.sub(r"\bfunction\s+([\w-]+)\s+\{", r"\1() {", script)
     commands = [_Command([])]
     groups: list[tuple[str, int, bool]] = []  # for each open group: its last word, its start, and has_other_input
-    for token in re.finditer(_TOKEN, script):
+    for token in tokens(script):
         command = commands[-1]
         keyword = token["operator"] or ("" if command.words else token["word"])
         if token["redirection"]:
@@ -121,8 +112,10 @@ def _split(script: str) -> list[_Command]:
 def _judge(command: _Command, depth: int) -> InputUse:
     if any(re.search(r"\$\((cat|< */dev/stdin)\)", word) and not word.startswith("'") for word in command.words):
         return InputUse.STORES
-    words = [re.sub(_QUOTED, r"\1\2\3", word) for word in command.words]
+    words = [unquote(word) for word in command.words]
     path, *arguments = _without_prefixes(words) or [":"]
+    if _name(path) in ("flock", "chroot") and (rest := _without_prefixes(arguments)[1:]):  # a command follows the path
+        path, *arguments = ["sh", *rest] if rest[0].startswith("-") else _without_prefixes(rest) or [":"]
     program = _name(path)
     names_input = any(word == "-" or re.search(_OWN_INPUT, word) for word in arguments)
     operands = [word for word in arguments if not word.startswith("-")]

@@ -18,8 +18,8 @@ import termios
 from contextlib import suppress
 from enum import Enum, auto
 
-from gossipd.ctl.commands.query.input_use import SHELLS
 from gossipd.ctl.text.progress import Progress
+from gossipd.model.shell import SHELLS
 
 PIPELINE_WAIT_S = 5.0  # how long the previous command of a pipeline gets for its first byte
 CALLER_WAIT_S = 0.2  # the same for a calling program, which writes at once if it writes at all
