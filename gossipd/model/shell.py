@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-from gossipd.model.shell_tokens import skip_here_documents
-
 POSIX_SHELLS = ("sh", "dash")
 BOURNE_SHELLS = (*POSIX_SHELLS, "ash", "bash", "ksh", "zsh")  # These are known to accept the options -e and -u.
 SHELLS = (*BOURNE_SHELLS, "rbash", "ksh93", "mksh", "yash", "fish", "csh", "tcsh", "busybox")
@@ -71,7 +69,9 @@ def has_bash_redirection(script: str) -> bool:
         if match.lastgroup == "delimiter":
             delimiters.append(match["delimiter"])
         elif match[0] == "\n":
-            position = skip_here_documents(script, position, delimiters)
+            for delimiter in delimiters:
+                end = re.compile(rf"^\t*{re.escape(delimiter)}$", re.MULTILINE).search(script, position)
+                position = end.end() if end else len(script)
             delimiters.clear()
         elif match[0] == closers[-1]:
             closers.pop()

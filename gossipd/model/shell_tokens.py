@@ -10,12 +10,13 @@ from collections.abc import Iterator
 
 NESTING_MAX = 4  # Callers follow `sh -c` and substitutions to this depth.
 
-_SUBSTITUTION = r"[$<>]\((?:[^()]|\([^()]*+\))*+\)|`[^`]*+`"
-_QUOTED = r"""'[^']*+'|"(?:\\.|[^"\\])*+"|\\."""
-_WORD = rf"""(?:{_SUBSTITUTION}|{_QUOTED}|[^\s;&|()<>'"\\])++"""
-_ARITHMETIC = r"\(\([^()&\n]*+\)\)"  # Here, << starts no here-document.
+# Repeated groups are atomic instead of possessive, which can end a match at the wrong position in Python 3.11.2.
+_SUBSTITUTION = r"[$<>]\((?>(?:[^()]+|\([^()]*\))*)\)|(?<!\\)`(?>(?:\\[\s\S]|[^`\\]+)*)`"
+_QUOTED = r"""'[^']*'|"(?>(?:\\.|[^"\\]+)*)"|\\."""
+_WORD = rf"""(?>(?:{_SUBSTITUTION}|{_QUOTED}|\w+|[^\s;&|()<>'"\\])+)"""
+_COMMENT_OR_HERE_DOCUMENT = rf"""^[^'"<]*?(?<!\S)#.*|(?<!<)<<-?[ \t]*((?:{_QUOTED}|[\w.-])+)"""
 _TOKEN = rf"""(?sx) \#[^\n]* | \\\n | (?P<redirection>(?:\d*+|&)(?:<<-|[<>]{{1,3}}[&|]?)) [ \t]* (?P<target>{_WORD})
-    | (?P<word>{_WORD}|{_ARITHMETIC}) | (?P<operator>\|\| | \|&? | \(\) | [;&()\n])"""
+    | (?P<word>{_WORD}) | (?P<operator>\|\| | \|&? | (?<!=)\(\) | [;&()\n])"""
 
 
 def tokens(script: str) -> Iterator[re.Match[str]]:
@@ -23,28 +24,27 @@ def tokens(script: str) -> Iterator[re.Match[str]]:
 
     Comments and the bodies of here-documents are skipped.
     """
-    pattern = re.compile(_TOKEN)
-    delimiters: list[str] = []  # of the here-documents that begin on the next line
-    position = 0
-    while token := pattern.search(script, position):
-        position = token.end()
-        if token["redirection"] and token["redirection"].lstrip("0123456789") in ("<<", "<<-"):
-            delimiters.append(unquote(token["target"]))
-        elif token["operator"] == "\n":
-            position = skip_here_documents(script, position, delimiters)
-            delimiters.clear()
-        if token.lastgroup:
-            yield token
+    return (token for token in re.finditer(_TOKEN, _without_here_documents(script)) if token.lastgroup)
 
 
-def skip_here_documents(script: str, position: int, delimiters: list[str]) -> int:
-    """Return the position after the here-documents that start at `position` and end with `delimiters`."""
-    for delimiter in delimiters:
-        end = re.compile(rf"^\t*{re.escape(delimiter)}$", re.MULTILINE).search(script, position)
-        if not end:
-            return len(script)
-        position = end.end()
-    return position
+def _without_here_documents(script: str) -> str:
+    """Remove the bodies of here-documents, including those inside substitutions.
+
+    If no later line has its delimiter, << is taken for text or for an arithmetic shift.
+    """
+    lines = [line.lstrip("\t") for line in script.split("\n")]
+    last_index = {line: index for index, line in enumerate(lines)}
+    kept = []
+    end = -1  # the index of the line that ends the latest here-document
+    for index, line in enumerate(script.split("\n")):
+        if index <= end:
+            continue
+        kept.append(line)
+        end = index
+        for delimiter in map(unquote, re.findall(_COMMENT_OR_HERE_DOCUMENT, line)):
+            if delimiter and last_index.get(delimiter, -1) > end:
+                end = lines.index(delimiter, end + 1)
+    return "\n".join(kept)
 
 
 def substitutions(text: str) -> list[str]:

@@ -15,7 +15,7 @@ from gossipd.model.shell_tokens import NESTING_MAX, substitutions, tokens, unquo
 
 UNKNOWN_DIRECTORY = "$PWD"  # This stands for a working directory that only the shell would know.
 
-_EXPANDS = re.compile(r"[$`*?]|(^|/)~")
+_EXPANDS = re.compile(r"[$`*?]|(^|/)(~|[<>]\()")
 _SCRIPT_OPTION = re.compile(r"-[a-z]*c|--command")  # sh, su and flock take a script after such an option.
 _KEYWORDS = ("if", "then", "else", "elif", "while", "until", "do", "{", "!")
 # The arguments of these programs are text, or are a command for another machine or file system.

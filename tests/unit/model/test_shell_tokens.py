@@ -16,8 +16,10 @@ from gossipd.model.shell_tokens import substitutions, tokens, unquote
         ("a 10>f &>g 2>&1 <<<h\nb", ["a", "b"]),
         ("a $(b $(c); d) <(e f)", ["a", "$(b $(c); d)", "<(e f)"]),
         ("a <<X <<-'Y Z' | b\nit's\nX\nc\n\tY Z\nd", ["a", "b", "d"]),
-        ("a <<X\nb", ["a"]),
-        ("# <<X\na '<<X'\n((1<<X))\nb", ["a", "'<<X'", "((1<<X))", "b"]),
+        ("a # <<X\nb <<X\nc\nX", ["a", "b"]),
+        ("a '<<X'\n((2 * (1<<X)))\nb", ["a", "'<<X'", "2", "*", "b"]),
+        ("a $(b <<X\n1) it's\nX\n) 'c'", ["a", "$(b <<X\n)", "'c'"]),
+        (r"a `b \`c\`` d", ["a", r"`b \`c\``", "d"]),
     ],
 )
 def test_comments_redirections_and_here_documents_have_no_words(script, words):

@@ -50,5 +50,5 @@ def test_scripts_inside_scripts_are_followed_to_a_limited_depth(innermost):
 
 
 def test_variables_substitutions_patterns_and_home_directories_need_expansion():
-    expanded = ["$a", "`a`", "a*", "a?", "~a", "/etc/~"]
+    expanded = ["$a", "`a`", "a*", "a?", "~a", "/etc/~", "<(a)"]
     assert list(filter(needs_expansion, [*expanded, "a~", "a-b.j2"])) == expanded

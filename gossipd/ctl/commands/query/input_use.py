@@ -36,6 +36,7 @@ _OWN_INPUT = r"/dev/stdin|/fd/0|<&0"
 _GROUP_ENDS = {"(": ")", "{": "}", "if": "fi", "case": "esac", "for": "done", "while": "done", "until": "done"}
 
 _PREFIXES = ("sudo", "doas", "env", "exec", "nice", "nohup", "time", "timeout", "stdbuf", "busybox")
+_OPTION_WITH_VALUE = r"-\w*[wE]|--(wait|timeout|conflict-exit-code|userspec|groups)"  # of flock and chroot
 
 
 class InputUse(IntEnum):
@@ -114,8 +115,8 @@ def _judge(command: _Command, depth: int) -> InputUse:
         return InputUse.STORES
     words = [unquote(word) for word in command.words]
     path, *arguments = _without_prefixes(words) or [":"]
-    if _name(path) in ("flock", "chroot") and (rest := _without_prefixes(arguments)[1:]):  # a command follows the path
-        path, *arguments = ["sh", *rest] if rest[0].startswith("-") else _without_prefixes(rest) or [":"]
+    if _name(path) in ("flock", "chroot"):
+        path, *arguments = _command_after_path(arguments)
     program = _name(path)
     names_input = any(word == "-" or re.search(_OWN_INPUT, word) for word in arguments)
     operands = [word for word in arguments if not word.startswith("-")]
@@ -159,6 +160,17 @@ def _without_prefixes(words: list[str]) -> list[str]:
             return words[index:]
         previous = word
     return words[-1:] if previous.startswith("-") else []  # `sudo -s` starts a shell
+
+
+def _command_after_path(arguments: list[str]) -> list[str]:
+    """Return the command in the arguments of flock or chroot. If they name no program, it is a shell."""
+    for index, (before, word) in enumerate(pairwise(["", *arguments])):
+        if not word.startswith("-") and not re.fullmatch(_OPTION_WITH_VALUE, before):
+            rest = arguments[index + 1 :]
+            if rest and not rest[0].startswith("-"):
+                return _without_prefixes(rest) or [":"]
+            return ["sh", *rest]
+    return ["sh"]
 
 
 def _name(path: str) -> str:

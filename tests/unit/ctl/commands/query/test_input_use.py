@@ -19,7 +19,8 @@ from gossipd.ctl.commands.query.input_use import NESTING_MAX, InputUse, find_inp
         *("sed 's/a/b/' >f", "base64 -d >f", "head -n 5 >f", "install -m 644 /dev/stdin f", "crontab -", "tar xzC d"),
         *('echo "$(cat)" >f', 'echo "$(</dev/stdin)" >f', "cat </dev/stdin >f", "cat <&0 >f", "tr a b >f"),
         *("sed -e s/a/b/ -e s/c/d/ >f", "cut -d , -f1 >f", "sort -k 2 >f", "iconv -t utf8 >f", "awk -F : 1 >f"),
-        *("flock -w 5 lock tee f", "flock lock -c 'cat >f'", "sudo chroot /mnt tee f", "# or use <<END\ncat >f"),
+        *("flock -w $T reboot tee f", "flock lock -c 'cat >f'", "sudo chroot /mnt tee f", "# or use <<END\ncat >f"),
+        *("flock -n lock cat >f", "chroot --userspec app /srv/test tee f", "names=(); cat >f"),
     ],
 )
 def test_a_script_that_stores_its_input(script):
@@ -45,7 +46,7 @@ def test_a_script_that_ignores_its_input(script):
         *("grep 500 log >f", "grep -r x >f", "jq -n 1 >f", "dd if=a of=f", "tar cf - d >f", "tar -x -f a"),
         *("exec > >(tee log); date", "#!/usr/bin/python3\ntee = 1", "while read x; do echo $x; done"),
         *("log() { tee f; }; date | log", "function log { cd d; tee f; }; date | log", "command -v tee sponge"),
-        *("cat a >f", "cat $1 >f", "sed -e s/a/b/ a >f", "grep --regexp=x a >f", "sort -k 2 a >f", "flock 9"),
+        *("cat a >f", "cat $1 >f", "sed -e s/a/b/ a >f", "grep --regexp=x a >f", "sort -k 2 a >f", "flock l a -c date"),
     ],
 )
 def test_any_other_script_is_unknown(script):
