@@ -33,7 +33,6 @@ from gossipd.daemon.engine import Done, Engine
 from gossipd.daemon.gossip.confirmation import Confirmation, confirming
 from gossipd.daemon.gossip.exchange import CHUNK_BYTES, os_error_text
 from gossipd.daemon.gossip.join import is_own_endpoint
-from gossipd.daemon.gossip.seeds import Seeds
 from gossipd.daemon.log.notices import describe_failure
 from gossipd.daemon.net.resolver import LookupFailure, resolve_all
 from gossipd.daemon.net.sockets import Connect
@@ -74,7 +73,6 @@ class InvitationCommands:
         connect: Connect,
         tasks: Tasks,
         settings: Settings,
-        seeds: Seeds,
         snapshot: SnapshotWriter,
         learner: AddressLearner,
     ) -> None:
@@ -82,7 +80,6 @@ class InvitationCommands:
         self._connect = connect
         self._tasks = tasks
         self._settings = settings
-        self._seeds = seeds
         self._snapshot = snapshot
         self._learner = learner
         self._lock = trio.Lock()
@@ -107,18 +104,6 @@ class InvitationCommands:
     def revoke(self, id: int) -> dict[str, Any]:
         """Revoke one invitation, or all of them if `id` is 0, and return the reply."""
         return {"Revoked": self._engine.node.invitations.revoke(id, self._engine.clock())}
-
-    def may_have_cluster(self) -> bool:
-        """Return True if this node has or had other members, or is configured to find some by seeds or discovery.
-
-        Such a node must not create a key of its own, which would lock the others out.
-        """
-        return (
-            self._engine.node.knows_others
-            or self._engine.node.has_damaged_snapshot
-            or bool(self._settings.config.discovery.cluster)
-            or bool(self._seeds.other_nodes())
-        )
 
     def _invitation_body(self, invitation: Invitation) -> dict[str, Any]:
         """Return the RPC record of an invitation, without its secret."""
@@ -162,7 +147,7 @@ class InvitationCommands:
         # The first use of cryptography takes 50 ms. It happens in a thread, so that probes are still answered.
         await in_thread(Invitee, bytes(SECRET_BYTES), "", "", os.urandom)
         invitation = node.invitations.make(uses, ttl_s, engine.clock())
-        creates_key = not node.keyring and node.keeps_keys and not self.may_have_cluster()
+        creates_key = not node.keyring and node.keeps_keys and not node.may_have_cluster()
         if creates_key:
             try:
                 await self._change_keyring(AdoptKey(os.urandom(NEW_KEY_BYTES)))
@@ -202,7 +187,7 @@ class InvitationCommands:
                 f"{format_address(addresses[0])} is an address of this machine. If the inviting machine has it too, "
                 "run gossipctl invite there with --address and another of its addresses"
             )
-        if self.may_have_cluster():  # Just after a start, the other members may not have been found yet.
+        if self._engine.node.may_have_cluster():  # Just after a start, the other members may not have been found yet.
             with trio.move_on_after(PING_TIMEOUT_S):
                 while not self._other_members():
                     await trio.sleep(POLL_INTERVAL_S)

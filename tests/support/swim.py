@@ -31,7 +31,7 @@ class RecordingDelegate:
     def node_meta(self) -> bytes:
         return self.meta
 
-    def local_state(self, join: bool) -> bytes:
+    def local_state(self, join: bool, now: float) -> bytes:
         return b"state"
 
     def merge_remote_state(

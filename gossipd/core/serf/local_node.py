@@ -74,6 +74,7 @@ class LocalNode:
         self._leave_command_id = 0
         self.left = False  # True when the leave is complete. `Roster.leaving` is True from its start.
         self.joins_without_replay = 0  # The joins in progress that ignore earlier user events.
+        self.requested_replays = 0  # The `Join` commands in progress that ask for them.
         self.tags: Mapping[str, str] = dict(config.tags)  # The tags of the settings and of clients, which are saved.
         self.managed_tags: Mapping[str, str] = dict(config.managed_tags)
         require_room(self.tags, self.managed_tags, config.protocol)
@@ -86,12 +87,16 @@ class LocalNode:
         """Run a `Join` command. Its reply has the number of addresses reached, or Serf's error if there were none."""
 
         def on_done(reached: int, failures: list[JoinFailure], now: float, out: list[Effect]) -> None:
+            if command.replay:
+                self.requested_replays -= 1
             if reached:
                 out.append(Reply(id, reached))
             else:
                 out.append(Reply(id, 0, serf_error_list([failure.serf_text for failure in failures]), failures))
 
         self.start_join(command, on_done, now, out)
+        if command.replay:
+            self.requested_replays += 1
 
     def start_join(self, command: Join, on_done: JoinDone, now: float, out: list[Effect]) -> None:
         """Push/pull with the command's addresses, and call `on_done` with the result instead of sending a `Reply`.

@@ -78,6 +78,10 @@ class Queues:
         """Stop gossiping a queued query after its timeout. Its copies would otherwise wait for a member to return."""
         self._query.set_expiry(message, now + max(timeout_ns / 1e9, QUERY_SPREAD_MIN_S))
 
+    def drop_events(self, now: float) -> None:
+        """Stop gossiping the queued user events. Push/pulls still carry them."""
+        self._event.prune(0, now)
+
     def note_duplicate(self, message: bytes, source: Address) -> bool:
         """Return True if this message is queued already, and note that `source` needs no copy of it."""
         return (

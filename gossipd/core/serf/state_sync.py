@@ -63,7 +63,7 @@ class StateSync:
         out.append(Notice(INFO, text))
         self._memberlist.join([partner], ignore_join_result, now, out)
 
-    def local_state(self) -> bytes:
+    def local_state(self, now: float) -> bytes:
         """Return this node's Serf state, encoded for a push/pull."""
         clocks = self._clocks
         roster = self._roster
@@ -74,7 +74,8 @@ class StateSync:
                 left=list(roster.departures.left),
                 event_ltime=clocks.event.time,
                 query_ltime=clocks.query.time,
-                events=self._events.slots(),
+                events=self._events.slots(now),
+                is_new=self._events.is_new,
             )
         )
 

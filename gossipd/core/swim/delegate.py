@@ -17,7 +17,7 @@ class Delegate(Protocol):
     def node_meta(self) -> bytes:
         """Return the local node's metadata, which must not exceed 512 bytes."""
 
-    def local_state(self, join: bool) -> bytes:
+    def local_state(self, join: bool, now: float) -> bytes:
         """Return the user state to send in a push/pull. `join` is True if the push/pull is part of a join."""
 
     def merge_remote_state(

@@ -440,10 +440,10 @@ async def test_a_node_may_have_a_cluster_until_its_seeds_have_been_tried():
         seeded = start(1)
         await trio.sleep(0.01)
         seeded.backend.seeds.replace(JoinSection(seeds=("127.0.0.1",)))
-        assert seeded.backend.seeds.report() == {"127.0.0.1": "joining"} and seeded.commands.may_have_cluster()
+        assert seeded.backend.seeds.report() == {"127.0.0.1": "joining"} and seeded.engine.node.may_have_cluster()
         await trio.sleep(1)
         assert seeded.backend.seeds.report() == {"127.0.0.1": "this node"}
-        assert not seeded.commands.may_have_cluster()
+        assert not seeded.engine.node.may_have_cluster()
 
 
 @in_virtual_time

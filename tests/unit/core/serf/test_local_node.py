@@ -254,7 +254,7 @@ def test_a_leave_of_our_former_self_learnt_by_push_pull_is_refuted():
     bench = with_peer()
     peer = SerfBench()
     peer.member_joins("me2")
-    former = peer.serf.local_state(False).replace(b"\xa3me2", b"\xa2me").replace(b"\x90\xaaQ", b"\x91\xa2me\xaaQ")
+    former = peer.serf.local_state(False, 0.0).replace(b"\xa3me2", b"\xa2me").replace(b"\x90\xaaQ", b"\x91\xa2me\xaaQ")
     bench.serf.merge_remote_state(former, True, bench.now, bench.out)
     assert bench.status("me") == "alive"
     assert [decode(message) for message in bench.drain_broadcasts()] == [JoinIntent(2, "me")]

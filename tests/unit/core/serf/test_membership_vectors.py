@@ -123,7 +123,7 @@ def state(bench: SerfBench) -> dict[str, Any]:
         "clock": serf.clocks.member.time,
         "event_clock": serf.clocks.event.time,
         "query_clock": serf.clocks.query.time,
-        "event_min": serf.events.recent.minimum,
+        "event_min": serf.snapshot.events.joined_ltime,
         "query_min": serf.responder.recent.minimum,
         "members": {name: [bench.status(name), member.ltime] for name, member in roster.table.items()},
         "failed": list(roster.departures.failed),

@@ -54,7 +54,17 @@ def query(ltime: int, **fields: object) -> bytes:
 def test_a_node_does_not_start_with_another_protocol_than_it_advertises():
     memberlist = SerfBench(protocol=5).memberlist
     with pytest.raises(ConfigError, match="protocol 4 differs"):
-        Serf(SerfConfig(protocol=4), memberlist, Random(1), Keyring(), save_nothing, RestoredState(), save_nothing)
+        Serf(
+            SerfConfig(protocol=4),
+            memberlist,
+            Random(1),
+            Keyring(),
+            save_nothing,
+            RestoredState(),
+            save_nothing,
+            float,
+            bool,
+        )
 
 
 def test_a_new_node_starts_silently_and_new_settings_do_not_wake_it():

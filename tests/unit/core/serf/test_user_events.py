@@ -97,7 +97,7 @@ def test_even_the_smallest_events_count_towards_the_size_of_the_buffer(monkeypat
     bench = SerfBench()
     for ltime in range(1, 6):
         learns(bench, ltime, "e")
-    assert [slot.ltime for slot in bench.serf.events.slots()] == [3, 4, 5]
+    assert [slot.ltime for slot in bench.serf.events.slots(0.0)] == [3, 4, 5]
 
 
 def test_events_from_before_the_buffer_are_too_old():
@@ -111,7 +111,7 @@ def test_the_buffer_remembers_what_peers_get_in_a_push_pull():
     for ltime in (7, 5, 9, 8):
         bench.receive_message(event(ltime, payload=b"p"))
     bench.receive_message(event(8, name="other"))
-    assert bench.serf.events.slots() == [  # 9 took the place of 5
+    assert bench.serf.events.slots(0.0) == [  # 9 took the place of 5
         EventSlot(7, [("deploy", b"p")]),
         EventSlot(8, [("deploy", b"p"), ("other", None)]),
         EventSlot(9, [("deploy", b"p")]),
@@ -416,7 +416,7 @@ def test_peers_get_the_newest_part_of_a_very_long_history():
     for ltime in range(1, 513):
         for name in ("a", "b"):
             learns(bench, ltime, name, bytes(9000))
-    state = bench.serf.local_state(False)
+    state = bench.serf.local_state(False, 0.0)
     slots = decode_push_pull(state).events
     assert len(state) < EVENTS_BYTES_MAX and slots[-1].ltime == 512 and len(slots) > 100
 
@@ -425,14 +425,14 @@ def test_a_ring_full_of_the_largest_events_is_delivered_in_full():
     bench = SerfBench(user_event_bytes=9216)
     for ltime in range(1, 513):
         learns(bench, ltime, "a", bytes(9215))
-    assert len(decode_push_pull(bench.serf.local_state(False)).events) == 512
+    assert len(decode_push_pull(bench.serf.local_state(False, 0.0)).events) == 512
 
 
 def test_a_long_history_of_names_of_wide_characters_is_one_that_peers_take():
     bench = SerfBench()
     for number in range(1700):
         learns(bench, 600 + number % 500, "\U0001f600" * 2300 + str(number))
-    state = bench.serf.local_state(False)
+    state = bench.serf.local_state(False, 0.0)
     assert len(state) < EVENTS_BYTES_MAX and decode_push_pull(state).events[-1].ltime == 1099
 
 

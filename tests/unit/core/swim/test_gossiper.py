@@ -437,7 +437,7 @@ def test_our_list_is_never_longer_than_peers_read_and_keeps_those_known_for_long
         name = f"{number:05}".ljust(512, "x")
         bench.states.on_alive(alive(name, meta=bytes(512), addr=bytes(4), port=number + 1), NON_MEMBER, 1.0, bench.out)
     decoder = StreamDecoder(bench.envelope, dialled=False)
-    state = bench.memberlist.push_pulls.local_state(False)
+    state = bench.memberlist.push_pulls.local_state(False, 0.0)
     assert 10_000 < len(state) <= 20_000
     decoder.feed(state)
     while decoder.advance():

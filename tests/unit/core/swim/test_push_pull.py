@@ -311,7 +311,7 @@ def test_the_partner_is_neither_this_node_nor_a_suspect() -> None:
 @pytest.mark.parametrize("join", [False, True])
 def test_a_reply_is_part_of_a_join_only_if_its_request_is(join: bool) -> None:
     bench = SyncBench()
-    expected = bench.push_pulls.local_state(join)
+    expected = bench.push_pulls.local_state(join, 0.0)
     assert bench.push_pulls.respond(PushPull(join, [entry("bea")]), NON_MEMBER, 1.0, bench.out) == expected
 
 

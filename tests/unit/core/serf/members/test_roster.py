@@ -57,7 +57,7 @@ def test_the_oldest_departed_members_are_removed_so_that_the_state_fits_a_push_p
         record.state = MemberState.LEFT if number % 2 else MemberState.DEAD
         bench.serf.on_leave(record, bench.now + number, bench.out)
         bench.out.clear()
-    state = decode_push_pull(bench.serf.local_state(False))
+    state = decode_push_pull(bench.serf.local_state(False, 0.0))
     assert 0.9 * kept < len(state.status_ltimes) <= kept
     assert bench.status("a") == "alive" and bench.status(record.name) == "left"
     assert bench.status("0".rjust(name_bytes, "x")) == bench.status("1".rjust(name_bytes, "x")) == ""
@@ -605,7 +605,7 @@ def test_our_state_goes_out_without_empty_slots():
     bench.member_joins("a")
     bench.member_goes_down("a")
     bench.receive_message(leave(3, "a"))
-    assert bench.serf.local_state(True) == encode_push_pull(PushPullState(4, {"me": 0, "a": 3}, ["a"], 1, 1))
+    assert bench.serf.local_state(True, 0.0) == encode_push_pull(PushPullState(4, {"me": 0, "a": 3}, ["a"], 1, 1))
 
 
 def test_an_intent_is_rebroadcast_as_it_came_naming_where_it_came_from():
