@@ -42,6 +42,8 @@ class DaemonState:
         files_wait_until: If the node has lost its cluster or has not found it yet, what has to happen before generated
             files are updated again, as text for people.
         is_adding_members: True while another member's list is only partly merged.
+        is_awaiting_members: True after a start, while most of the expected members may still come back.
+        has_unsent_events: True while user events wait for the node to find its cluster.
         keeps_tags: True if changes of the tags survive a restart.
         tags_unsaved: Why the tags that are in effect could not be saved, as text for people.
         query_timeout_s: The default timeout of a query, or None if it is not reported.
@@ -81,6 +83,8 @@ class DaemonState:
         self.isolated_s = numbers.get("isolated_s")
         self.files_wait_until = own.get("files_wait_until", "")
         self.is_adding_members = "adding_members" in own
+        self.is_awaiting_members = "awaiting_members" in own
+        self.has_unsent_events = "unsent_events" in own
         self.keeps_tags = "keeps_tags" in own
         self.tags_unsaved = own.get("tags_unsaved", "")
         self.query_timeout_s = float(own["query_timeout_s"]) if "query_timeout_s" in own else None

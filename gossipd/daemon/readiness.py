@@ -1,8 +1,10 @@
 """Decides whether the member list is complete enough for a `members` handler to generate files from it.
 
-Just after a start, the list contains only this node, and an isolated node sees all others as failed, also just
-after it has reconnected. A file that was generated at such a time would, for example, remove every backend from a load
-balancer.
+Just after a start, the list contains only this node, and an isolated node sees all others as failed. A file that was
+generated at such a time would, for example, remove every backend from a load balancer.
+
+Once a member responds, files are generated again. The members that may only seem to be gone are *doubtful*, and stay in
+the files for a while. Doubt thus delays the removal of a member, but never an addition.
 
 The list is also incomplete while a peer's list is being merged. That ends within moments, so it is not reported here:
 the handler and `gossipctl render` wait for `Node.is_adding_members` instead.
@@ -10,11 +12,15 @@ the handler and `gossipctl render` wait for `Node.is_adding_members` instead.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from copy import copy
+from itertools import chain
 from math import inf
 
 from gossipd.core.events import Event
+from gossipd.core.swim.table import Member, Status
 from gossipd.daemon.engine import Engine
+from gossipd.model.panic_threshold import without_left_or_displaced
 
 # After the first member is found, the node waits at most this long for half of the known members, for example after a
 # power failure.
@@ -42,15 +48,48 @@ class ViewReadiness:
         node = self._engine.node
         if node.has_damaged_snapshot:
             return "this node has rejoined, because its snapshot is damaged"
-        if not self._was_complete:
-            if self._first_member_at == inf and self.may_have_cluster():
-                return "another member is found"
-            half_are_up = len(node.live_addresses()) >= node.missing() + len(node.failed())
-            if not half_are_up and self._engine.clock() < self._first_member_at + RETURN_TIMEOUT_S:
-                return "half of the members are back"
-            self._was_complete = True
+        if self.awaits_members() and self._first_member_at == inf:
+            return "another member is found"
         if node.isolated_since is not None:
             return "a member responds again"
-        if node.doubtful_failures(self._engine.clock()):
+        return ""
+
+    def uncertain_reason(self) -> str:
+        """Do the same as `not_ready_reason` for readers that must not take a doubtful member for gone or for alive."""
+        if reason := self.not_ready_reason():
+            return reason
+        if self.awaits_members():
+            return "half of the members are back"
+        if self._engine.node.doubtful_failures(self._engine.clock()):
             return "the members that failed while this node was cut off are back"
         return ""
+
+    def awaits_members(self) -> bool:
+        """Return True from the start until half of the expected members are back, or their time is over."""
+        if self._was_complete:
+            return False
+        node = self._engine.node
+        if self._first_member_at == inf:
+            self._was_complete = not self.may_have_cluster()
+        else:
+            is_overdue = self._engine.clock() >= self._first_member_at + RETURN_TIMEOUT_S
+            self._was_complete = is_overdue or len(node.live_addresses()) >= node.expected_count()
+        return not self._was_complete
+
+    def doubtful(self) -> dict[str, Member]:
+        """Return copies of the doubtful members that show them as alive, unless a live member has their address."""
+        node = self._engine.node
+        members = [copy(member) for member in node.doubtful_failures(self._engine.clock())]
+        if self.awaits_members():
+            members += [entry.to_member() for entry in node.serf.missed_departures.absent()]
+        if not members:
+            return {}
+        members = without_left_or_displaced(members, node.members())
+        for member in members:
+            member.status = Status.ALIVE
+        return {member.name: member for member in members}
+
+    def with_doubtful(self, members: Iterable[Member]) -> Iterator[Member]:
+        """Return `members` as generated files should see them, with the doubtful ones as alive."""
+        doubtful = self.doubtful()
+        return chain((member for member in members if member.name not in doubtful), doubtful.values())

@@ -28,7 +28,7 @@ from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.rpc.listeners import RpcListener
 from gossipd.daemon.rpc.server import run_rpc
 from tests.fuzz.daemon import HANDSHAKE, PEERS, STARTED_S, Daemon, request
-from tests.support.subsystems import AlwaysReady
+from tests.support.subsystems import FakeReadiness
 
 STEPS = 6
 TIMEOUTS_NS = (0, 1, 1000, 100_000, 10**9, 3600 * 10**9, 2**63 - 1, -1, -(2**63))
@@ -107,7 +107,7 @@ class DaemonRun:
                     run_handlers,
                     engine,
                     FakeLauncher(self._rng),
-                    AlwaysReady(),
+                    FakeReadiness(),
                     trio.lowlevel.checkpoint,
                     AlertSources(list, ""),
                 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from time import perf_counter, process_time
@@ -39,6 +40,7 @@ class Run:
     clocks: ClockWatch = field(init=False)
     facts: dict[str, object] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
+    counts: Counter[str] = field(default_factory=Counter)  # A sweep prints the sums of these.
     building_s: float = 0.0  # The wall time spent on creating worlds.
     building_cpu_s: float = 0.0
     overrides: dict[str, Any] = field(default_factory=dict)  # Node settings that override the scenario's.
@@ -121,6 +123,7 @@ class Scenario:
     nodes: int
     seconds: float  # The virtual duration of its main phase, or the limit on it.
     long: bool = False  # True if a run takes well over a second of CPU time. A sweep gives it fewer seeds.
+    has_model: bool = False  # True if it compares the nodes with a model, which replaces the checks of `Run.finish`.
 
     @property
     def description(self) -> str:

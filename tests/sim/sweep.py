@@ -47,18 +47,23 @@ def sweep(runs: Iterator[tuple[str, int]], jobs: int) -> bool:
     """Do the runs, and print each failure and a summary. Return True if there were runs and all of them passed."""
     done = Counter[str]()
     failed = Counter[str]()
+    counts = Counter[str]()
     cpu_s = defaultdict[str, float](float)
     began = reported = time.monotonic()
-    calls = (((name, seed), partial(_problems, name, seed)) for name, seed in runs)
+    calls = (((name, seed), partial(_result, name, seed)) for name, seed in runs)
     for (name, seed), outcome in in_forks(calls, jobs, CPU_S_MAX):
         done[name] += 1
         cpu_s[name] += outcome.cpu_s
-        if problems := [outcome.error] if outcome.error else outcome.value:
+        problems, run_counts = ([outcome.error], {}) if outcome.error else outcome.value
+        counts.update(run_counts)
+        if problems:
             failed[name] += 1
             print(f"FAILED: python -m tests.sim --scenario {name} --seed {seed}", *problems, sep="\n  ", flush=True)
         if time.monotonic() >= reported + PROGRESS_S:
             reported = time.monotonic()
             print(f"{done.total()} runs and {failed.total()} failures after {reported - began:.0f} s", flush=True)
+    for what, number in sorted(counts.items()):
+        print(f"{number:10}  {what}")
     print(f"{'scenario':24}{'runs':>6}{'failures':>10}{'CPU':>10}")
     for name in sorted(done):
         print(f"{name:24}{done[name]:6}{failed[name]:10}{cpu_s[name]:8.1f} s")
@@ -66,8 +71,9 @@ def sweep(runs: Iterator[tuple[str, int]], jobs: int) -> bool:
     return bool(done) and not failed
 
 
-def _problems(name: str, seed: int) -> list[str]:
-    return play(name, Settings(seed)).problems
+def _result(name: str, seed: int) -> tuple[list[str], dict[str, int]]:
+    run = play(name, Settings(seed))
+    return run.problems, dict(run.counts)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

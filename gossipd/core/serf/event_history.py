@@ -23,6 +23,9 @@ SEEN_MAX = 1024
 UNSENT_MAX = 512
 """The number of this node's own events that wait for it to find its cluster. The oldest makes room for a new one."""
 
+SAME_TIME_S = 0.1
+"""Two copies of one event may differ this much in age."""
+
 EventId = tuple[int, bytes]
 """An event's Lamport time, and a digest of its name and payload."""
 
@@ -67,7 +70,6 @@ class EventHistory:
         self.created_at = -inf
         if self.joined_at == -inf:
             self.joined_ltime = 0
-        self.seen = {id: has_run for id, has_run in self.seen.items() if has_run or id[0] < self.joined_ltime}
 
     def remember(self, id: EventId, *, has_run: bool) -> None:
         self.seen[id] = has_run
@@ -79,6 +81,18 @@ class EventHistory:
     def add_unsent(self, unsent: UnsentEvent) -> None:
         self.unsent.append(unsent)
         del self.unsent[:-UNSENT_MAX]
+
+    def drop_if_sent(self, event: UserEventMessage, sent_at: float, started_at: float) -> bool:
+        """Drop the unsent event of an earlier process of which a peer has this copy. Return True if there is one.
+
+        That process has then ended between the broadcast and the next write of the snapshot.
+        """
+        for unsent in self.unsent:
+            is_same = (unsent.event.name, unsent.event.payload) == (event.name, event.payload)
+            if is_same and unsent.sent_at < started_at and abs(unsent.sent_at - sent_at) < SAME_TIME_S:
+                self.unsent.remove(unsent)
+                return True
+        return False
 
     def copy(self) -> EventHistory:
         return replace(self, seen=dict(self.seen), unsent=list(self.unsent))

@@ -9,11 +9,13 @@ from gossipd.core.addresses import Address, format_address
 from gossipd.core.effects import INFO, Effect, Notice
 from gossipd.core.serf.lamport import Clocks
 from gossipd.core.serf.local_node import LocalNode
+from gossipd.core.serf.members.departures import Prune
 from gossipd.core.serf.members.missed_prunes import MissedPrunes
-from gossipd.core.serf.members.roster import Roster, ignore_join_result
+from gossipd.core.serf.members.roster import LEAVING, LEFT, Roster, ignore_join_result
 from gossipd.core.serf.messages import PushPullState, decode_push_pull, encode_push_pull
 from gossipd.core.serf.user_events import UserEvents
 from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.swim.table import Member
 
 CATCH_UP_PAUSE_S = 10.0
 """The minimum time between two push/pulls that implausible Lamport times cause, because such times can be forged."""
@@ -70,12 +72,15 @@ class StateSync:
         return encode_push_pull(
             PushPullState(
                 ltime=clocks.member.time,
-                status_ltimes={name: member.ltime for name, member in roster.table.items()},
+                status_ltimes={name: _listed_ltime(member) for name, member in roster.table.items()},
                 left=list(roster.departures.left),
                 event_ltime=clocks.event.time,
                 query_ltime=clocks.query.time,
                 events=self._events.slots(now),
                 is_new=self._events.is_new,
+                failed=list(roster.departures.failed),
+                pruned={name: prune.ltime for name, prune in roster.pruned.items()},
+                prune_ages_s={name: math.ceil(now - prune.received) for name, prune in roster.pruned.items()},
             )
         )
 
@@ -115,9 +120,10 @@ class StateSync:
         clock = self._clocks.member
         roster = self._roster
         left = dict.fromkeys(state.left)
-        self._missed_prunes.on_peer_list(state.status_ltimes, left, now)
+        if state.failed is None:
+            self._missed_prunes.on_peer_list(state.status_ltimes, left, now)
         for name in left:
-            # Use one more than the status time, so that the intent is newer than the leave itself.
+            # As in Serf, the intent has one more than the listed time. See `_listed_ltime`.
             ltime = state.status_ltimes.get(name, 0) + 1
             if clock.accepts_direct(ltime) and not roster.returned_recently(name, now):
                 roster.apply_leave_intent(name, ltime, now, out)
@@ -125,3 +131,18 @@ class StateSync:
             # Skip this node's own status time, which could make newer leave intents about it look old.
             if name not in left and name != roster.local_name and clock.accepts_direct(ltime):
                 roster.apply_join_intent(name, ltime, now)
+        for name in state.failed or ():
+            if name not in left and clock.accepts_direct(ltime := state.status_ltimes.get(name, 0)):
+                roster.apply_peer_failure(name, ltime, now, out)
+        for name, ltime in state.pruned.items():
+            if clock.accepts_direct(ltime):
+                roster.apply_peer_prune(name, Prune(ltime, now - state.prune_ages_s.get(name, 0)), now, out)
+
+
+def _listed_ltime(member: Member) -> int:
+    """Return a member's status time for a push/pull, which is one less for a leave.
+
+    The receiver adds one to the time of a member that has left. Otherwise the leave would get later in each push/pull,
+    and overtake the member's return. The time of a member that is still leaving counts as that of a join intent there.
+    """
+    return max(0, member.ltime - 1) if member.status in (LEAVING, LEFT) else member.ltime

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
+from gossipd.client.blocking import ClientError
+from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.connection import connect
-from gossipd.ctl.text.output import Exit, show
+from gossipd.ctl.text.output import Exit, show, warn
 from gossipd.text import printable
 
 
@@ -17,5 +21,8 @@ def run(arguments: Arguments) -> int:
     payload = read_payload(arguments)
     with connect(arguments) as client:
         client.send_event(name, payload, coalesce=not arguments.flag("no_coalesce"))
+        with suppress(ClientError):  # The event is accepted, and its handler may have stopped the daemon.
+            if DaemonState(client.stats()).has_unsent_events:
+                warn("this node has not found its cluster yet: the other members get the event once it has")
     show(arguments, {"name": name}, f"event '{printable(name)}' sent\n")
     return Exit.OK

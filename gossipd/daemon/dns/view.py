@@ -63,7 +63,7 @@ class CurrentZones:
             self._merge_deadline = inf
 
     def _is_list_incomplete(self) -> bool:
-        return self._engine.node.is_adding_members or bool(self._readiness.not_ready_reason())
+        return self._engine.node.is_adding_members or bool(self._readiness.uncertain_reason())
 
     def _build(self, was_uncertain: bool) -> Zones:
         """Build the zones from the member list. They are empty while this node only has a placeholder as address."""

@@ -49,7 +49,7 @@ class ServiceTroubles:
             self._event_times = {}
             return []
         explanations = self._explanations()
-        sees_cluster = not self._readiness.not_ready_reason()
+        sees_cluster = not self._readiness.uncertain_reason()
         if self._inputs != (catalog, explanations, sees_cluster):
             self._inputs = catalog, explanations, sees_cluster
             self._update_start_times(catalog, sees_cluster)

@@ -28,6 +28,8 @@ NOTHING_REPORTED = {
     "isolated_s": None,
     "files_wait_until": "",
     "is_adding_members": False,
+    "is_awaiting_members": False,
+    "has_unsent_events": False,
     "keeps_tags": False,
     "tags_unsaved": "",
     "query_timeout_s": None,

@@ -22,7 +22,7 @@ class Cluster:
         self.failed_count = failed
         self.isolated_since = None
         self.doubtful = []
-        self.reason = ViewReadiness(self, lambda: may_have_cluster).not_ready_reason
+        self.reason = ViewReadiness(self, lambda: may_have_cluster).uncertain_reason
 
     def add_listener(self, listener):
         self.listener = listener
@@ -33,11 +33,8 @@ class Cluster:
     def live_addresses(self):
         return range(self.alive)
 
-    def missing(self):
-        return self.in_snapshot
-
-    def failed(self):
-        return range(self.failed_count)
+    def expected_count(self):
+        return self.in_snapshot + self.failed_count
 
     def doubtful_failures(self, now):
         return self.doubtful

@@ -9,7 +9,7 @@
    TCP, sends each a prune for every departed member that it still lists, and reads the list again until none is left.
 3. This node removes the members last, so the command can be repeated if the daemon stops in between.
 
-A member that is up at any node is spared from then on. Nodes that miss all this are caught by missed_prunes.py.
+A member that is up at any node is spared from then on. Nodes that miss all this catch up in a push/pull.
 
 `Forget` is `ForgetMany` with one name. Earlier versions of gossipd send a **prune request** for it instead, which is a
 ping query with a prune as its payload. This node responds to those, but sends none.

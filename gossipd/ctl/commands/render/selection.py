@@ -21,7 +21,7 @@ from gossipd.ctl.commands.render.service import (
 from gossipd.ctl.commands.services import instance_json
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import json_line, warn
-from gossipd.model.panic_threshold import Failure, serving_members, without_left_or_displaced
+from gossipd.model.panic_threshold import GONE, Failure, serving_members, without_left_or_displaced
 from gossipd.render.environment import Record
 from gossipd.render.managed_file import hidden_sibling, read_if_exists, replace_state_file
 
@@ -51,7 +51,7 @@ class Selection(NamedTuple):
 def select_members(arguments: Arguments, path: str, text: str) -> Selection:
     """Return the members for a file with `text` and with records next to `path`. Raises ClientError or UsageError."""
     service = arguments.service()
-    selected, everyone = _fetch_members(arguments)
+    selected, everyone = _fetch_members(arguments, text)
     if arguments.warnings and not selected:
         raise UsageError("no member matches --tag, which looks like a list")
     if service:
@@ -61,9 +61,7 @@ def select_members(arguments: Arguments, path: str, text: str) -> Selection:
         failures: dict[str, Failure] = {}
     else:
         before = _read_failures(hidden_sibling(path, FAILURES_SUFFIX))
-        counted = undrained_providers(service, selected) if service else selected
-        in_file = members_in_text(text, [member for member in counted if member.status == "failed"])
-        chosen, failures = serving_members(counted, everyone, before, time(), in_file)
+        chosen, failures = choose_members(service, selected, everyone, text, before, time())
     instances = {}
     why_empty = ""
     if service:
@@ -89,10 +87,19 @@ def select_members(arguments: Arguments, path: str, text: str) -> Selection:
     return Selection(records, misnamed, failures, everyone, why_empty)
 
 
-def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[Member]]:
+def choose_members(
+    service: str, selected: list[Member], everyone: list[Member], text: str, before: dict[str, Failure], now: float
+) -> tuple[list[Member], dict[str, Failure]]:
+    """Apply `serving_members` to a file that has `text`. `service` is "" if the file is not for a service."""
+    counted = undrained_providers(service, selected) if service else selected
+    in_file = members_in_text(text, [member for member in counted if member.status == "failed"])
+    return serving_members(counted, everyone, before, now, in_file)
+
+
+def _fetch_members(arguments: Arguments, text: str) -> tuple[list[Member], list[Member]]:
     """Return the members that match --tag, and the list against which to check their addresses for reuse.
 
-    The second list is the whole cluster with --service, or if a filter is given and a selected member has failed, and
+    The second list is the whole cluster with --service, or if a filter is given and a selected member is gone, and
     otherwise the first list again. Raises ClientError if the daemon's member list is not ready.
     """
     tags = arguments.tag_filters()
@@ -101,15 +108,16 @@ def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[Member]]:
         for _ in range(FETCHES_MAX):
             count_before = state.members
             try:
-                selected = client.members(tags=tags, unlisted=True)
+                selected = client.members(tags=tags, unlisted=True, keep_doubtful=True)
             except ConnectionLost:
                 validate_expressions([*tags.values()])
                 raise
-            has_failed_member = any(member.status == "failed" for member in selected)
+            may_stay = GONE if state.is_awaiting_members else ("failed",)
+            has_departed = any(member.status in may_stay for member in selected)
             if tags and arguments.service():
-                everyone = client.members(unlisted=True)
+                everyone = client.members(unlisted=True, keep_doubtful=True)
             else:
-                everyone = client.members() if tags and has_failed_member else selected
+                everyone = client.members() if tags and has_departed else selected
             state = _state_between_merges(client)
             if state.members == count_before:
                 break
@@ -117,7 +125,23 @@ def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[Member]]:
         raise ClientError(
             f"this node has lost its cluster or has not found it yet: files are not updated until {condition}"
         )
+    if state.is_awaiting_members:
+        keep_listed(text, selected, everyone)
     return selected, everyone
+
+
+def keep_listed(text: str, selected: list[Member], everyone: list[Member]) -> None:
+    """Mark the departed members that `text` still lists as alive, because they may be booting with this machine."""
+    in_use = {member.host for member in everyone if member.status not in GONE}
+    departed = [member for member in selected if member.status in GONE]
+    # An address in the text does not stand for a departed member if a live one has it too.
+    names = members_in_text(text, [member for member in departed if member.host not in in_use])
+    live_addresses = {member.address for member in everyone if member.status not in GONE}
+    words = set(HOST_NAME.findall(text))
+    names.update(member.name for member in departed if member.name in words and member.address not in live_addresses)
+    for member in (*selected, *everyone):
+        if member.name in names:
+            member.status = "alive"
 
 
 def _state_between_merges(client: Client) -> DaemonState:

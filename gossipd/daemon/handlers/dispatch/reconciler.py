@@ -8,7 +8,8 @@ the next run covers all changes so far. A `Reconciler` repeats these steps:
 
 1. Wait for the flag, which is set at the start, by every member event and by a reload. After a failed run, wait at most
    for the retry pause. That pause starts at the handler's `interval` and doubles with each failure, up to RETRY_MAX_S.
-   A run in which the check of `gossipctl render` has rejected a member is retried in the same way.
+   A run in which the check of `gossipctl render` has rejected a member is retried in the same way. A run that has
+   kept doubtful members (readiness.py) is repeated when the doubt ends.
 2. Wait until `ViewReadiness` considers the member list complete. If that took any time, wait SETTLE_S more and
    check again. Also wait while a peer's list with new members is half merged, but for at most MERGE_WAIT_MAX_S.
 3. Clear the flag, and only then read the list, so that a change during the run causes another run.
@@ -66,6 +67,7 @@ CHANGE_WAIT_MAX_S = 60.0  # So is a change that waits for this long, beyond the 
 ONCE_WAIT_MAX_S = 60.0  # After its start, a handler with `once` waits at most this long for the member list.
 
 _DEFERRED_ADVICE = advise("it waits because the member list may be incomplete; run:", command("gossipctl members"))
+_NO_DOUBTS = False, 0
 _RENDERS = re.compile(r"gossipctl\b.*\brender\b")
 
 log = logging.getLogger("gossipd.handlers")
@@ -115,13 +117,15 @@ class Reconciler:
         """Repeat the steps in the module's docstring until the daemon begins to stop."""
         self.request_run()
         retry_s = 0.0  # Zero means that no retry is pending.
+        doubts = _NO_DOUBTS
         while True:
             with trio.move_on_after(retry_s or inf):
-                await self._changed.wait()
+                await self._wait_for_change(doubts)
             await (self._wait_for_cluster() if self._handler.once else self._wait_until_ready())
             if self._stopped or self._engine.life.end_requested.is_set():
                 return
             self._changed = trio.Event()
+            doubts = self._doubts()
             if self._handler.once and not self._is_first():
                 self._clear_faults("panic", "left out")
                 self._handler_faults.note_standby(self._handler)
@@ -142,6 +146,18 @@ class Reconciler:
                 retry_s = min(2 * retry_s if retry_s else self._handler.interval_s, RETRY_MAX_S)
             await trio.sleep_until(started_at + self._handler.interval_s)
 
+    def _doubts(self) -> tuple[bool, int]:
+        """Return a value that changes when a doubt ends, which no member event announces."""
+        return _NO_DOUBTS if self._handler.once else (self._readiness.awaits_members(), len(self._readiness.doubtful()))
+
+    async def _wait_for_change(self, doubts: tuple[bool, int]) -> None:
+        """Wait for the flag, or for the end of one of the `doubts` with which the last run began."""
+        while True:
+            with trio.move_on_after(inf if doubts == _NO_DOUBTS else POLL_INTERVAL_S):
+                await self._changed.wait()
+            if self._changed.is_set() or self._doubts() != doubts:
+                return
+
     def _is_first(self) -> bool:
         """Return True if this member runs the script of a handler with `once`, and log whenever another one does."""
         first = self._standby.first(self._handler.once)
@@ -160,6 +176,8 @@ class Reconciler:
     async def _members_event(self) -> MemberEvent:
         """Return an event with copies of the members that the script should see now."""
         members = self._engine.node.members()
+        if not self._handler.once:
+            members = list(self._readiness.with_doubtful(members))
         serving, self._failures = serving_members(members, members, self._failures, self._engine.clock())
         allowed = await map_in_slices(self._allowed_copies, serving)
         return MemberEvent(MEMBERS, list(chain.from_iterable(allowed)))
@@ -203,10 +221,10 @@ class Reconciler:
 
         def must_wait() -> bool:
             may_wait = self._engine.clock() < self._wait_ends_at and self._engine.node.isolated_since is None
-            return may_wait and bool(self._readiness.not_ready_reason())
+            return may_wait and bool(self._readiness.uncertain_reason())
 
         if must_wait():
-            reason = self._readiness.not_ready_reason()
+            reason = self._readiness.uncertain_reason()
             log.info("members handler deferred until %s script=%r", reason, abbreviate(self._handler.script))
             while must_wait():
                 await trio.sleep(POLL_INTERVAL_S)

@@ -51,7 +51,7 @@ class Cluster:
     def awaited(self) -> list[Member]:
         return self.missing
 
-    def not_ready_reason(self) -> str:
+    def uncertain_reason(self) -> str:
         return self.not_ready
 
     def count(self, counter: str) -> None:

@@ -26,7 +26,7 @@ from gossipd.daemon.handlers.launch.process import NEAR_TIMEOUT_FRACTION, Proces
 from gossipd.daemon.lifecycle import Lifecycle
 from tests.support.fakenode import FakeNode
 from tests.support.memory import MemoryNetwork
-from tests.support.subsystems import AlwaysReady
+from tests.support.subsystems import FakeReadiness
 from tests.support.virtual import until
 
 
@@ -146,7 +146,12 @@ async def running(
     ]
     async with trio.open_nursery() as nursery:
         dispatcher = await nursery.start(
-            run_handlers, engine, launcher or LocalLauncher(), readiness or AlwaysReady(), save, AlertSources(list, "")
+            run_handlers,
+            engine,
+            launcher or LocalLauncher(),
+            readiness or FakeReadiness(),
+            save,
+            AlertSources(list, ""),
         )
         dispatcher.start(handlers)
         yield dispatcher

@@ -15,7 +15,7 @@ from gossipd.daemon.settings.reload import Changes
 from gossipd.errors import CommandError
 from gossipd.model.forget_errors import unknown_member_error
 from tests.support.members import build_member
-from tests.support.subsystems import a_session
+from tests.support.subsystems import FakeReadiness, a_session
 
 VERSIONS = bytes((1, 5, 2, 2, 5, 5))
 
@@ -117,6 +117,7 @@ class FakeBackend:
         self.engine = self.node = self
         self.name = name
         self.slow = slow
+        self.readiness = FakeReadiness()
         self.members_version = 1
         self.member_list = three_members() if members is None else members
         self.not_found: list[Member] = []  # returned by `iter_unlisted`

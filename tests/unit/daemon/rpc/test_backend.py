@@ -12,6 +12,7 @@ from gossipd.config.handlers import parse_handler_spec
 from gossipd.config.schema import Config
 from gossipd.daemon.rpc.backend import LEFT_RECENTLY_S, Backend
 from gossipd.model.troubles import Trouble, TroubleCause
+from tests.support.subsystems import FakeReadiness
 
 QUIET = {"a": "2", "b": "3", "c": "1", "flaps": "4"}
 QUIET |= {"advertise": "10.0.0.5:7946", "advertise_reason": "set by network.bind"}
@@ -35,7 +36,7 @@ def a_quiet_backend() -> Backend:
         "handler_failures": dict,
         "unsaved_tags_reason": str,
         "address": Fake(waiting_for="", origin="set by network.bind"),
-        "readiness": Fake(not_ready_reason=str),
+        "readiness": FakeReadiness(str),
     }
     return Backend(**{field.name: parts.get(field.name) for field in fields(Backend)})
 

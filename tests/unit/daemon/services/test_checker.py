@@ -33,7 +33,7 @@ from gossipd.daemon.tasks import open_tasks
 from tests.support.fakenode import a_swim_config
 from tests.support.memory import MemoryNetwork
 from tests.support.paths import ROOT
-from tests.support.subsystems import AlwaysReady
+from tests.support.subsystems import FakeReadiness
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.services.test_checks import Finished, Server
 
@@ -77,7 +77,7 @@ async def a_machine(*services, status=200, error=0, address=ADDRESS, launcher=No
     async with open_tasks(engine.guard) as tasks:
         machine.checker = checker = Checker(engine, machine.connect, launcher, tasks)
         current = catalog.CurrentCatalog(engine)
-        machine.service_troubles = ServiceTroubles(engine, current, AlwaysReady(), checker.explanations)
+        machine.service_troubles = ServiceTroubles(engine, current, FakeReadiness(), checker.explanations)
         engine.start()
         tasks.start_loop(engine.run_timers, engine.node.serf)
         checker.replace(services)

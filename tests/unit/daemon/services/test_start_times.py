@@ -8,7 +8,7 @@ from gossipd.core.events import MEMBER_JOIN, MEMBER_UPDATE, MemberEvent
 from gossipd.daemon.services.catalog import services_of
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.model.services.catalog import Catalog
-from tests.support.subsystems import AlwaysReady
+from tests.support.subsystems import FakeReadiness
 from tests.unit.daemon.rpc.fakes import a_member
 
 UP = "5432"
@@ -28,7 +28,7 @@ class Cluster:
         self.members = {}
         self.change("a", UP)
         self.change("b", UP)
-        self.service_troubles = ServiceTroubles(self, self, AlwaysReady(), dict)
+        self.service_troubles = ServiceTroubles(self, self, FakeReadiness(), dict)
 
     def clock(self):
         return self.now
@@ -93,7 +93,7 @@ def test_a_drain_keeps_its_own_start_and_does_not_prevent_an_outage():
 
 
 def test_an_outage_begins_only_when_this_node_sees_the_whole_cluster():
-    cluster, readiness = Cluster(), SimpleNamespace(not_ready_reason=lambda: "another member is found")
+    cluster, readiness = Cluster(), FakeReadiness(lambda: "another member is found")
     cluster.service_troubles = ServiceTroubles(cluster, cluster, readiness, dict)
     cluster.change("a", DOWN)
     cluster.change("b", DOWN)

@@ -84,11 +84,11 @@ def test_a_peer_that_lists_many_causes_a_few_broadcasts_at_a_time():
     assert sorted(prunes(bench)) == sorted(names[PRUNE_AGAIN_MAX:])
 
 
-def test_pruned_members_are_remembered_for_a_day_and_up_to_a_limit(monkeypatch):
+def test_pruned_members_are_remembered_for_four_days_and_up_to_a_limit(monkeypatch):
     monkeypatch.setattr(roster, "PRUNED_MAX", 2)
     bench = forgotten("x", "y", "z")
     assert list(bench.serf.roster.pruned) == ["y", "z"]
-    bench.run_until(bench.now + 24 * 3600 - 1)
+    bench.run_until(bench.now + 4 * 24 * 3600 - 1)
     assert bench.serf.roster.pruned
     bench.run_until(bench.now + 20.0)
     assert not bench.serf.roster.pruned

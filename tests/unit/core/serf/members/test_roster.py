@@ -179,7 +179,8 @@ def test_a_leaving_node_does_not_prune_itself():
     assert bench.status("me") == "left"
 
 
-def test_the_prune_of_a_member_that_is_not_listed_expires_too():
+def test_the_prune_of_a_member_that_is_not_listed_expires_too(monkeypatch):
+    monkeypatch.setattr("gossipd.core.serf.members.roster.MISSING_KEPT_S", 1.0)
     bench = SerfBench(reconnect_timeout_s=10.0, tombstone_timeout_s=10.0)
     bench.serf.roster.prune_departed("a", 5, bench.now, bench.out)
     bench.run_until(bench.now + 15.0)
@@ -235,10 +236,11 @@ def test_the_tombstone_timeout_of_a_failed_member_counts_from_its_forced_leave()
     assert bench.status("a") == ""
 
 
-@pytest.mark.parametrize(("reconnect_timeout_s", "tombstone_timeout_s"), [(100.0, 400.0), (400.0, 100.0)])
-def test_a_prune_is_remembered_for_the_longer_of_the_two_timeouts(
-    reconnect_timeout_s: float, tombstone_timeout_s: float
+@pytest.mark.parametrize(("reconnect_timeout_s", "tombstone_timeout_s"), [(100.0, 400.0), (350.0, 100.0)])
+def test_a_prune_is_remembered_while_others_may_report_the_member(
+    monkeypatch, reconnect_timeout_s, tombstone_timeout_s
 ):
+    monkeypatch.setattr("gossipd.core.serf.members.roster.MISSING_KEPT_S", 50.0)
     bench = SerfBench(
         reconnect_timeout_s=reconnect_timeout_s, tombstone_timeout_s=tombstone_timeout_s, reap_interval_s=1.0
     )
@@ -605,7 +607,9 @@ def test_our_state_goes_out_without_empty_slots():
     bench.member_joins("a")
     bench.member_goes_down("a")
     bench.receive_message(leave(3, "a"))
-    assert bench.serf.local_state(True, 0.0) == encode_push_pull(PushPullState(4, {"me": 0, "a": 3}, ["a"], 1, 1))
+    assert bench.serf.local_state(True, 0.0) == encode_push_pull(
+        PushPullState(4, {"me": 0, "a": 2}, ["a"], 1, 1, failed=[])
+    )
 
 
 def test_an_intent_is_rebroadcast_as_it_came_naming_where_it_came_from():

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 import trio
 
@@ -29,6 +27,7 @@ from gossipd.daemon.health.faults import QUIET_MIN_S
 from gossipd.model.left_out import left_out_line
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from tests.support.members import build_member
+from tests.support.subsystems import FakeReadiness
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.handlers.dispatch.test_reconciler import JOIN, members_handler
 from tests.unit.daemon.handlers.dispatch.test_service_launcher import serve
@@ -289,7 +288,7 @@ async def test_one_failure_of_a_members_handler_is_a_trouble_until_a_retry_succe
 @pytest.mark.parametrize("is_removed", [False, True])
 @in_virtual_time
 async def test_a_members_handler_that_is_deferred_for_long_is_a_trouble(is_removed):
-    engine, readiness = an_engine(), SimpleNamespace(not_ready_reason=lambda: "another member is found")
+    engine, readiness = an_engine(), FakeReadiness(lambda: "another member is found")
     async with running(engine, members_handler(), launcher=FakeLauncher(), readiness=readiness) as dispatcher:
         assert not await after(engine, DEFERRED_MAX_S - 1)
         assert await after(engine, 2) == ["handler 1 (members) does not update its file until another member is found"]
@@ -331,7 +330,7 @@ async def test_a_file_that_keeps_failed_members_is_a_trouble_until_they_are_back
 
 @in_virtual_time
 async def test_a_change_that_is_deferred_after_a_finished_run_does_not_blame_that_run():
-    engine, readiness = an_engine(), SimpleNamespace(not_ready_reason=str)
+    engine, readiness = an_engine(), FakeReadiness(str)
     async with running(engine, members_handler(), launcher=FakeLauncher(), readiness=readiness):
         await trio.sleep(10)
         readiness.not_ready_reason = lambda: "a join"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from itertools import pairwise
-from types import SimpleNamespace
 
 import pytest
 import trio
@@ -14,6 +13,7 @@ from gossipd.core.events import MEMBER_JOIN, MEMBERS, MemberEvent
 from gossipd.daemon.handlers.dispatch.reconciler import MERGE_WAIT_MAX_S
 from gossipd.daemon.slices import MEMBERS_PER_SLICE
 from tests.support.members import build_member
+from tests.support.subsystems import FakeReadiness
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, logged, running, table, user
 
@@ -122,7 +122,7 @@ async def test_every_members_handler_follows_the_changes_and_a_reload_affects_on
 async def test_the_script_is_deferred_until_the_list_is_ready_and_has_settled(caplog):
     caplog.set_level(logging.INFO)
     engine, launcher, reason = an_engine(), FakeLauncher(), "another member is found"
-    readiness = SimpleNamespace(not_ready_reason=lambda: reason)
+    readiness = FakeReadiness(lambda: reason)
     async with running(engine, members_handler(), launcher=launcher, readiness=readiness):
         await trio.sleep(10.25)
         reason = ""
@@ -134,11 +134,21 @@ async def test_the_script_is_deferred_until_the_list_is_ready_and_has_settled(ca
 
 
 @in_virtual_time
+async def test_the_script_runs_at_once_while_members_are_doubtful_and_again_when_each_doubt_ends():
+    launcher, readiness = FakeLauncher(), FakeReadiness()
+    readiness.doubtful = lambda: ["web1"] if trio.current_time() < 30 else []
+    readiness.awaits_members = lambda: trio.current_time() < 60
+    async with running(an_engine(), members_handler(), launcher=launcher, readiness=readiness):
+        await trio.sleep(200)
+    assert launcher.starts() == [0, 30, 60]
+
+
+@in_virtual_time
 async def test_the_script_is_deferred_again_if_the_list_is_no_longer_ready_after_it_has_settled():
     def reason() -> str:
         return "" if 10 <= trio.current_time() < 11 or trio.current_time() >= 20 else "a member responds again"
 
-    launcher, readiness = FakeLauncher(), SimpleNamespace(not_ready_reason=reason)
+    launcher, readiness = FakeLauncher(), FakeReadiness(reason)
     async with running(an_engine(), members_handler(), launcher=launcher, readiness=readiness):
         await trio.sleep(100)
     assert launcher.starts() == [22]
@@ -161,7 +171,7 @@ async def test_the_script_waits_for_a_half_merged_list_but_not_forever(merge_s, 
 @in_virtual_time
 async def test_the_script_waits_for_a_merge_that_begins_while_the_list_settles():
     engine, launcher = an_engine(), FakeLauncher()
-    readiness = SimpleNamespace(not_ready_reason=lambda: "another member is found" if trio.current_time() < 1 else "")
+    readiness = FakeReadiness(lambda: "another member is found" if trio.current_time() < 1 else "")
     async with running(engine, members_handler(), launcher=launcher, readiness=readiness):
         await trio.sleep(2)
         engine.node.is_adding_members = True

@@ -1,0 +1,333 @@
+"""Carries out the steps of a history in a simulated world, and records them in the model.
+
+A step that is impossible, such as killing a stopped machine, does nothing. Any part of a history is thus a history too.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from math import inf
+
+from gossipd.core.addresses import pack_ip
+from gossipd.core.commands import ForgetMany, SendEvent, SetTags, StartQuery
+from gossipd.core.events import MemberEvent, UserEvent
+from gossipd.errors import CommandError
+from tests.sim.histories.model import SERVICES, Forgetting, Machine, Message, Model
+from tests.sim.histories.process import Process
+from tests.sim.histories.promises import CALM_S, SAVE_S, SPREAD_S, Promises, service_tag
+from tests.sim.world import PORT, RUNNING, World
+
+RESTART_S = 0.4
+LOOKUP_S = 30.0  # The interval at which the daemon resolves its seeds.
+
+
+class Fleet:
+    """Each public method other than `apply` is a step. Machines have all earlier machines as their seeds."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._model = Model()
+        self._processes: dict[str, Process] = {}
+        self._numbers = count(1)
+        self._next_tick = SAVE_S
+        self._next_lookup = 0.0
+        self.promises = Promises(world, self._model, self._processes)
+        world.listeners.append(self._on_event)
+
+    def apply(self, step: str) -> None:
+        kind, *words = step.split()
+        getattr(self, kind)(*words)
+        self.promises.update_links()
+
+    # Starts
+
+    def new(self, *names: str) -> None:
+        """Install machines at new addresses. They list each other as seeds, and start at almost the same time."""
+        machines = self._model.machines
+        names = [name for name in names if name not in machines or self._down(name)]
+        for name in names:
+            self._install(name, self._new_ip(), [seed for seed in dict.fromkeys([*machines, *names]) if seed != name])
+        self._resolve_seeds()
+
+    def reinstall(self, name: str) -> None:
+        """Start a machine with its name and address, but without its state."""
+        for machine in self._down(name):
+            self._install(name, machine.ip, machine.seeds)
+            self._resolve_seeds(name)
+
+    def replace(self, old: str, new: str) -> None:
+        """Install a machine with another name at the address of a departed one."""
+        if self._down(old) and new not in self._model.machines:
+            self._model.displaced.add(old)
+            self._world.readdress(old, self._new_ip())
+            self._install(new, self._model.machines[old].ip, [name for name in self._model.machines if name != old])
+            self._resolve_seeds(new)
+
+    def start(self, *names: str) -> None:
+        for machine in self._down(*names):
+            self._await_exit(machine.name)
+            if machine.status == "left":
+                self._processes[machine.name].save()  # The daemon saves once more when it exits.
+            if machine.has_retired:
+                former = machine
+                machine = Machine(former.name, former.ip, self._world.now, former.seeds, former.tags)
+            self._boot(machine, self._processes[machine.name].files)
+            self._resolve_seeds(machine.name)
+
+    def restart(self, name: str) -> None:
+        """Send SIGTERM, and start the daemon again."""
+        for machine in self._up(name):
+            self._world.apply_effects(self._world.hosts[name], self._processes[name].node.stop())
+            self._processes[name].save()
+            self._end(machine, "failed", is_saved=True)
+            self._world.crash(name)
+            self.wait(RESTART_S)
+            self.start(name)
+
+    def _install(self, name: str, ip: str, seeds: list[str]) -> None:
+        world = self._world
+        if name in world.hosts:
+            self._await_exit(name)
+        else:
+            world.add(name, start=False)
+        world.readdress(name, ip)
+        world.hosts[name].disk = b""
+        self._boot(Machine(name, ip, world.now, seeds), {service: ("", {}) for service in SERVICES})
+
+    def _boot(self, machine: Machine, files: dict) -> None:
+        world, name = self._world, machine.name
+        machine.status, machine.started_at, machine.found_at, machine.witnesses = "alive", world.now, inf, set()
+        self._model.machines[name] = machine
+        self._model.forgotten.pop(name, None)
+        self._processes.pop(name, None)
+        world.restart(name, snapshot=world.hosts[name].disk, tags=dict(machine.tags), managed_tags=service_tag(machine))
+        self._processes[name] = Process(world, world.hosts[name], machine.seeds, files)
+
+    def _await_exit(self, name: str) -> None:
+        for _ in range(30):
+            if self._world.hosts[name].state is not RUNNING:
+                return
+            self.wait(SAVE_S)
+        raise AssertionError(f"the leave of {name} does not end")
+
+    def _resolve_seeds(self, *names: str) -> None:
+        world = self._world
+        for machine in self._up(*(names or self._model.machines)):
+            process = self._processes[machine.name]
+            for seed, source in process.seeds.items():
+                addresses = [world.hosts[seed].address] if seed in world.hosts else []
+                offer = partial(process.node.rejoiner.offer, source, addresses, delay_s=0.02 * world.rng.random())
+                world.run_in_core(world.hosts[machine.name], offer)
+
+    # Departures
+
+    def stop(self, *names: str, returns: bool = True) -> None:
+        """Send SIGINT, as a shutdown of the machine does."""
+        for machine in self._up(*names):
+            machine.witnesses = self.promises.audience(machine, must_stay=False)
+            machine.has_retired = not returns
+            self._model.ever_left.add(machine.name)
+            self._end(machine, "left", is_saved=True)
+            self._world.leave(machine.name, returns)
+
+    def leave(self, name: str) -> None:
+        self.stop(name, returns=False)
+
+    def kill(self, *names: str) -> None:
+        for machine in self._up(*names):
+            self._end(machine, "failed", is_saved=False)
+            self._world.crash(machine.name)
+
+    def cut(self, *names: str) -> None:
+        """Cut the power. As with `kill`, the changes since the last synced write of the snapshot are lost."""
+        for machine in self._up(*names):
+            self._end(machine, "failed", is_saved=False)
+            self._world.silence(machine.name)
+
+    def _end(self, machine: Machine, status: str, is_saved: bool) -> None:
+        now = self._world.now
+        machine.status, machine.ended_at = status, now
+        self._model.faults.append(now)
+        for message in self._model.messages.values():
+            # Only an event that still waits for its sender to find the cluster outlives the process.
+            if machine.found_at < inf or not machine.seeds or self._world.hosts[machine.name].exchanges:
+                message.holders.discard(machine)
+        for forgetting in self._model.forgotten.values():
+            if not is_saved and now <= forgetting.at + 2 * SAVE_S:
+                forgetting.witnesses.discard(machine)
+        self.promises.update_links()
+
+    def forget(self, name: str, target: str) -> None:
+        model, world = self._model, self._world
+        if not self._up(name) or target not in model.machines or model.machines[target].status == "alive":
+            return
+        knowing = {one for one in model.running() if self._processes[one.name].node.member(target)}
+        id = world.command(name, ForgetMany([target]))
+        for _ in range(60):
+            self.wait(SAVE_S)
+            if reply := world.hosts[name].replies.get(id):
+                break
+        model.forgotten_at[target] = world.now
+        if not reply.result.alive:
+            model.forgotten[target] = Forgetting(world.now, {m for m in knowing if m.name in reply.result.confirmed})
+
+    # Changes of a machine
+
+    def move(self, name: str) -> None:
+        """Give a machine a new address, whether it runs or not."""
+        for machine in self._up(name) + self._down(name):
+            if not machine.is_up:
+                self._await_exit(name)
+            machine.ip = self._new_ip()
+            self._model.ever_left.add(name)
+            self._world.readdress(name, machine.ip)
+            if machine.is_up:
+                machine.witnesses = set()
+                self._model.faults.append(self._world.now)
+                effects = self._processes[name].node.move(pack_ip(machine.ip), PORT, self._world.now)
+                self._world.run_in_core(self._world.hosts[name], lambda now, out, effects=effects: out.extend(effects))
+
+    def tag(self, name: str) -> None:
+        for machine in self._up(name):
+            self._set_tag(machine, "version", str(next(self._numbers)))
+
+    def drain(self, name: str) -> None:
+        """Drain a machine, or undo that."""
+        for machine in self._up(name):
+            self._set_tag(machine, "drain", "no" if machine.is_drained else "yes")
+
+    def _set_tag(self, machine: Machine, key: str, value: str) -> None:
+        machine.tags[key], machine.changed_at = value, self._world.now
+        self._world.command(machine.name, SetTags({key: value}))
+
+    def service(self, name: str) -> None:
+        """Let a machine's service fail, or recover."""
+        for machine in self._up(name):
+            machine.is_healthy, machine.changed_at = not machine.is_healthy, self._world.now
+            announce = self._processes[name].node.serf.local_node.set_service_states
+            self._world.run_in_core(self._world.hosts[name], partial(announce, service_tag(machine)))
+
+    # Events and queries
+
+    def event(self, name: str) -> None:
+        self._send(name, SendEvent(f"event-{next(self._numbers)}"))
+
+    def query(self, name: str) -> None:
+        self._send(name, StartQuery(f"query-{next(self._numbers)}"))
+
+    def _send(self, name: str, command: SendEvent | StartQuery) -> None:
+        for machine in self._up(name):
+            message = self._model.messages[command.name] = Message(command.name, self._world.now)
+            with suppress(CommandError):
+                self._world.command(name, command)
+                message.due = self.promises.audience(machine, must_stay=True)
+
+    def _on_event(self, host, event) -> None:
+        process = self._processes.get(host.name)
+        machine = self._model.machines[host.name]
+        if process is None:
+            return
+        for listener in process.listeners:
+            listener(event)
+        if isinstance(event, MemberEvent):
+            if machine.found_at == inf and process.node.live_addresses():
+                machine.found_at = self._world.now
+                if machine.status != "alive":
+                    for message in self._model.messages.values():
+                        message.holders.discard(machine)
+            return
+        process.save()  # The daemon does that before it starts a handler.
+        message = self._model.messages[event.name]
+        self.promises.check_run(message, machine)
+        message.runs[machine] = self._world.now
+        if isinstance(event, UserEvent) and machine.status == "alive":
+            message.holders.add(machine)
+
+    # The network and time
+
+    def split(self, *names: str) -> None:
+        self._model.cut_off = names
+        self._model.faults.append(self._world.now)
+        self._world.split(list(names))
+
+    def loss(self, share: str) -> None:
+        self._model.is_lossy = True
+        self._world.network.quality.loss = float(share)
+
+    def heal(self) -> None:
+        if self._model.is_lossy or self._model.cut_off:
+            self._model.faults.append(self._world.now)
+        self._model.cut_off, self._model.is_lossy = (), False
+        self._world.network.quality.loss = 0.0
+        self._world.heal()
+
+    def pause(self, name: str, seconds: str | float) -> None:
+        """Freeze a process for this long, while the history goes on."""
+        for machine in self._up(name):
+            machine.is_paused = True
+            self._model.delays.append((self._world.now, float(seconds)))
+            self._world.pause(name)
+            self._world.at(self._world.now + float(seconds), self._resume, machine)
+
+    def _resume(self, machine: Machine) -> None:
+        machine.is_paused = False
+        self._model.faults.append(self._world.now)
+        self._world.resume(machine.name)
+
+    def wait(self, seconds: str | float) -> None:
+        world = self._world
+        end = world.now + float(seconds)
+        while self._next_tick <= end:
+            world.run_until(max(world.now, self._next_tick))
+            self._next_tick = world.now + SAVE_S
+            for machine in self._model.running():
+                self._processes[machine.name].save_if_due()
+                self._processes[machine.name].render()
+            if world.now >= self._next_lookup:
+                self._next_lookup = world.now + LOOKUP_S
+                self._resolve_seeds()
+            self.promises.check_continuously()
+        world.run_until(end)
+
+    def skip(self, hours: str | float) -> None:
+        """Let hours pass. All processes are frozen meanwhile, because simulating their probes would take too long."""
+        self._end_pauses()
+        self.wait(SPREAD_S)
+        for machine in self._model.running():
+            self.pause(machine.name, 3600 * float(hours))
+        self.promises.update_links()
+        self._world.run_for(3600 * float(hours))
+
+    def calm(self) -> None:
+        """End all faults of the network, wait, and check the members, the events, the services and the status."""
+        self.heal()
+        self._end_pauses()
+        self.wait(CALM_S)
+        self.promises.check_after_calm()
+
+    def week(self, restarting: str = "") -> None:
+        """Let all timeouts pass, with or without frequent restarts, and check what remains of departed machines."""
+        self.heal()
+        for _ in range(6):
+            self.skip(20)
+            self.wait(SPREAD_S)
+            if restarting:
+                for machine in self._model.running():
+                    self.restart(machine.name)
+            self.wait(20 if len(self._model.running()) > 1 else 70)
+        self.wait(60)
+        self.promises.check_state()
+
+    def _end_pauses(self) -> None:
+        self.wait(max([0, *(start + length + 0.001 - self._world.now for start, length in self._model.delays)]))
+
+    def _up(self, *names: str) -> list[Machine]:
+        return [machine for machine in self._model.running() if machine.name in names]
+
+    def _down(self, *names: str) -> list[Machine]:
+        return [one for one in self._model.departed() if one.name in names and one.name not in self._model.displaced]
+
+    def _new_ip(self) -> str:
+        return f"10.1.0.{next(self._numbers)}"

@@ -1,0 +1,87 @@
+"""The record of what really happened in a history. It imports nothing from gossipd."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from math import inf
+
+SERVICES = ("web", "db")
+
+
+@dataclass(eq=False)
+class Machine:
+    """One installation. A machine that loses its state, or starts again after a leave, is a new one."""
+
+    name: str
+    ip: str
+    created_at: float
+    seeds: list[str]
+    tags: dict[str, str] = field(default_factory=dict)
+    is_healthy: bool = True
+    changed_at: float = -inf  # When its tags or its service last changed.
+    status: str = "alive"  # Or "failed" or "left".
+    has_retired: bool = False  # It has left for good.
+    is_paused: bool = False
+    started_at: float = -inf
+    ended_at: float = -inf
+    found_at: float = inf  # When its current process first listed another member.
+    joined_at: float = inf  # When it was first in touch with another member.
+    met: dict[str, float] = field(default_factory=dict)  # When it was last in touch with each name.
+    witnesses: set[Machine] = field(default_factory=set)  # Those that can know how its latest process ended.
+
+    @property
+    def service(self) -> str:
+        """The machine c has a service of its own, so that its departure is an outage."""
+        return "db" if self.name == "c" else "web"
+
+    @property
+    def is_up(self) -> bool:
+        return self.status == "alive" and not self.is_paused
+
+    @property
+    def is_drained(self) -> bool:
+        return self.tags.get("drain") == "yes"
+
+    @property
+    def serves(self) -> bool:
+        return self.is_up and self.is_healthy and not self.is_drained
+
+
+@dataclass(eq=False)
+class Message:
+    """An event or a query that was reported as sent."""
+
+    name: str
+    sent_at: float
+    runs: dict[Machine, float] = field(default_factory=dict)  # When it ran on each machine.
+    due: set[Machine] = field(default_factory=set)  # Those that were in touch with the sender while it spread.
+    holders: set[Machine] = field(default_factory=set)  # Those that can still pass it on.
+
+
+@dataclass
+class Forgetting:
+    at: float
+    witnesses: set[Machine]  # Those that knew the member and have confirmed its removal.
+
+
+@dataclass
+class Model:
+    machines: dict[str, Machine] = field(default_factory=dict)  # The latest one with each name.
+    messages: dict[str, Message] = field(default_factory=dict)
+    forgotten: dict[str, Forgetting] = field(default_factory=dict)  # Until the name returns.
+    forgotten_at: dict[str, float] = field(default_factory=dict)  # The latest attempt to forget each name.
+    ever_left: set[str] = field(default_factory=set)  # A change of address counts as a leave.
+    displaced: set[str] = field(default_factory=set)  # The names whose address another machine has taken.
+    cut_off: tuple[str, ...] = ()  # One side of the partition.
+    is_lossy: bool = False
+    delays: list[tuple[float, float]] = field(default_factory=list)  # The start and length of each pause.
+    faults: list[float] = field(default_factory=list)  # The times of all steps that can make a member seem to fail.
+
+    def running(self) -> list[Machine]:
+        return [machine for machine in self.machines.values() if machine.is_up]
+
+    def departed(self) -> list[Machine]:
+        return [machine for machine in self.machines.values() if machine.status != "alive"]
+
+    def has_path(self, one: Machine, other: Machine) -> bool:
+        return not self.is_lossy and (one.name in self.cut_off) == (other.name in self.cut_off)

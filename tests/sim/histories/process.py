@@ -1,0 +1,85 @@
+"""The parts of the daemon that a history needs around a simulated node: snapshot, DNS, a generated file and status."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from gossipd.client.records import Member
+from gossipd.config.sections import DnsSection
+from gossipd.core.addresses import unpack_ip
+from gossipd.core.dns.messages import A
+from gossipd.core.serf.members.rejoin import AddressSource
+from gossipd.ctl.commands.render.selection import choose_members, keep_listed
+from gossipd.ctl.commands.render.service import providers_of, used_instances
+from gossipd.daemon.dns.view import CurrentZones
+from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.rpc.records import member_record
+from gossipd.daemon.services.catalog import CurrentCatalog
+from gossipd.daemon.services.troubles import ServiceTroubles
+from gossipd.daemon.state.snapshot import CLOCKS_S
+from gossipd.model.troubles import traits_of
+from tests.sim.host import Host
+from tests.sim.recorders import write_snapshot
+from tests.sim.world import World
+
+
+class Process:
+    """One run of the daemon. It stands in for the `Engine` of the daemon's own classes, which do all the deciding."""
+
+    has_address = SimpleNamespace(is_set=lambda: True)
+
+    def __init__(self, world: World, host: Host, seeds: list[str], files: dict[str, tuple[str, dict]]) -> None:
+        """`files` has the text and the record of failures of each service's file. It outlives the process."""
+        self.node = host.core
+        self.clock = lambda: world.now
+        self.listeners = []
+        self.add_listener = self.listeners.append
+        self.seeds = {name: AddressSource(f"joined seed={name}") for name in seeds}
+        self.files = files
+        self.node.set_seed_check(lambda: bool(seeds))
+        self._host = host
+        self._readiness = ViewReadiness(self, self.node.may_have_cluster)
+        catalog = CurrentCatalog(self)
+        self._zones = CurrentZones(self, catalog, self._readiness, DnsSection(domain="test"))
+        self._services = ServiceTroubles(self, catalog, self._readiness, dict)
+        self._saved_version = 0
+        self._saved_at = world.now
+        self._rendered_from = None
+
+    def save(self) -> None:
+        write_snapshot(self._host)
+        self._saved_version = self.node.serf.snapshot.version
+        self._saved_at = self.clock()
+
+    def save_if_due(self) -> None:
+        if self.node.serf.snapshot.urgent_version > self._saved_version or self.clock() >= self._saved_at + CLOCKS_S:
+            self.save()
+
+    def render(self) -> None:
+        """Update the files as `gossipctl render --service` would, unless they have to wait."""
+        readiness = self._readiness
+        inputs = self.node.members_version, readiness.awaits_members(), len(readiness.doubtful())
+        if readiness.not_ready_reason() or inputs == self._rendered_from:
+            return
+        self._rendered_from = inputs
+        members = readiness.with_doubtful([*self.node.members(), *self.node.unlisted()])
+        everyone = [Member(member_record(member, float)) for member in members]
+        for service, (text, failures) in self.files.items():
+            selected = providers_of(service, everyone)
+            if readiness.awaits_members():
+                keep_listed(text, selected, everyone)
+            chosen, failures = choose_members(service, selected, everyone, text, failures, self.clock())
+            used = used_instances(service, selected, chosen)
+            self.files[service] = " ".join(member.host for member in chosen if member.name in used), failures
+
+    def in_file(self, service: str) -> list[str]:
+        return self.files[service][0].split()
+
+    def in_dns(self, service: str) -> list[str]:
+        entry = self._zones.get().find((service.encode(), b"service", b"test"))
+        return [unpack_ip(record.data) for record in entry.records.get(A, ())]
+
+    def troubles(self) -> list:
+        """Return the troubles of the cluster and of services that make `gossipctl status` fail."""
+        troubles = [*self.node.troubles({}, self.clock()), *self._services.troubles()]
+        return [trouble for trouble in troubles if not traits_of(trouble.cause).is_harmless]

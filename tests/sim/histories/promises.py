@@ -1,0 +1,246 @@
+"""Compares the members with the model. The promises and their exceptions are those under GUARANTEES in gossipd(8).
+
+Expected values come from the model alone. The members' lists only decide whether two of them are *in touch*: both run,
+the network between them works, and each has listed the other as alive for SPREAD_S.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from math import inf
+
+from gossipd.core.serf.tags import decode_tags
+from tests.sim.checkers import status_at
+from tests.sim.faults import check
+from tests.sim.histories.model import SERVICES, Machine, Message, Model
+from tests.sim.histories.process import Process
+from tests.sim.world import RUNNING, World
+from tests.support.serf import replay
+
+SAVE_S = 0.5
+SPREAD_S = 2.0
+LOSSY_SPREAD_S = 12.0  # A push/pull may take until its timeout.
+FILE_S = 5.0
+DNS_S = 15.0
+CALM_S = 120.0
+RECENT_S = 900.0  # `status` reports repeated outages and stalls for this long.
+LISTED_S = 24 * 3600.0
+REMEMBERED_S = 4 * 24 * 3600.0
+
+
+class Broken(Exception):
+    """A promise was broken. The arguments are its name and a description."""
+
+
+def service_tag(machine: Machine) -> dict[str, str]:
+    return {f"service:{machine.service}": "80" if machine.is_healthy else "80:down:refused"}
+
+
+class Promises:
+    """`counts` says how often each promise was checked, and how often each exception applied instead."""
+
+    def __init__(self, world: World, model: Model, processes: dict[str, Process]) -> None:
+        self._world = world
+        self._model = model
+        self._processes = processes
+        self._links: dict[tuple[Machine, Machine], float] = {}  # Since when two machines have listed each other.
+        self._audiences: list[tuple[float, Machine, bool, set[Machine]]] = []
+        self._lossy_at = -inf
+        self.counts = Counter()
+
+    def _expect(self, promise: str, holds: object, otherwise: str) -> None:
+        self.counts[promise] += 1
+        if not holds:
+            raise Broken(promise, f"at {self._world.now:.1f} s, {otherwise}")
+
+    def _excuse(self, promise: str, exception: str) -> None:
+        self.counts[f"{promise}, except: {exception}"] += 1
+
+    # Who is in touch
+
+    def update_links(self) -> None:
+        model, now = self._model, self._world.now
+        running = model.running()
+        lists = {(one, other) for one in running for other in running if self._lists(one, other)}
+        pairs = [(one, other) for one in running for other in running if {(one, other), (other, one)} <= lists]
+        self._links = {pair: self._links.get(pair, now) for pair in pairs}
+        for (one, other), since in self._links.items():
+            if now >= since + SPREAD_S:
+                one.met[other.name] = now
+                one.joined_at = min(one.joined_at, now)
+                other.witnesses.add(one)
+        self._audiences = [entry for entry in self._audiences if now <= entry[0]]
+        for _, sender, must_stay, audience in self._audiences:
+            audience &= {one for one in running if model.has_path(one, sender)}
+            if must_stay:
+                audience &= {one for one in running if (one, sender) in self._links}
+        if model.is_lossy:
+            self._lossy_at = now
+
+    def _lists(self, one: Machine, other: Machine) -> bool:
+        """Return True if `one` reaches and lists `other`. A link begins only once it has the current record."""
+        member = self._processes[one.name].node.member(other.name)
+        if one is other or not member or not self._model.has_path(one, other):
+            return False
+        is_current = (one, other) in self._links or member.meta == self._processes[other.name].node.serf.node_meta()
+        return is_current and member.status == "alive" and member.address[0] == other.ip
+
+    def audience(self, sender: Machine, must_stay: bool) -> set[Machine]:
+        """Return the machines in touch with `sender`. Those that lose touch within SPREAD_S drop out of the set."""
+        now = self._world.now
+        audience = {one for (one, other), since in self._links.items() if other is sender and now >= since + SPREAD_S}
+        self._audiences.append((now + SPREAD_S, sender, must_stay, audience))
+        return audience
+
+    # The moments of the checks
+
+    def check_continuously(self) -> None:
+        self.update_links()
+        self._check_instances({pair: self._world.now - max(at, pair[1].changed_at) for pair, at in self._links.items()})
+
+    def check_after_calm(self) -> None:
+        running = self._model.running()
+        for observer in running:
+            self._expect("1 members", self._world.hosts[observer.name].state is RUNNING, f"{observer.name} has exited")
+            for machine in running:
+                self._check_alive(observer, machine)
+            for machine in self._model.departed():
+                self._check_departed(observer, machine)
+        for message in self._model.messages.values():
+            self._check_delivery(message)
+        if len(running) > 1:
+            self._check_instances({(one, other): CALM_S for one in running for other in running})
+        for observer in running:
+            self._check_status(observer)
+
+    # 1. Members
+
+    def _check_alive(self, observer: Machine, machine: Machine) -> None:
+        member = self._processes[observer.name].node.member(machine.name)
+        seen = member and (str(member.status), member.address[0], dict(decode_tags(member.meta)))
+        service = {f"service:{machine.service}": "80:drained"} if machine.is_drained else service_tag(machine)
+        wanted = "alive", machine.ip, machine.tags | service
+        self._expect("1 members", seen == wanted, f"{observer.name} lists {machine.name} as {seen}, not {wanted}")
+
+    def _check_departed(self, observer: Machine, machine: Machine) -> None:
+        allowed = self._allowed_statuses(observer, machine)
+        exceptions = dict.fromkeys(filter(None, allowed.values()))
+        for exception in exceptions:
+            self._excuse("1 departures", exception)
+        seen = str(status_at(self._world.hosts[observer.name], machine.name))
+        text = f"{observer.name} lists {machine.name} as {seen!r}, not as one of {list(allowed)}"
+        self._expect("1 departures", seen in allowed, text)
+
+    def _allowed_statuses(self, observer: Machine, machine: Machine) -> dict[str, str]:
+        """Return each status that a departed machine may have, with its exception. The status "" means unlisted."""
+        model, now, name = self._model, self._world.now, machine.name
+        running = set(model.running())
+        forgetting = model.forgotten.get(name)
+        if forgetting and forgetting.witnesses & running and now < forgetting.at + REMEMBERED_S:
+            if forgetting.witnesses & machine.witnesses or not machine.witnesses:
+                return {"": ""}
+        allowed = {machine.status: ""}
+        met_at = observer.met.get(name, -inf)
+        if met_at == -inf:
+            allowed[""] = "it never met the member"
+        elif now > met_at + LISTED_S:
+            allowed[""] = "the member may be reaped"
+        if name in model.forgotten_at:
+            allowed[""] = "the name was once forgotten"
+        witnesses = [one for one in machine.witnesses & running if now < one.met[name] + LISTED_S]
+        if not witnesses or name in model.forgotten_at:
+            allowed.setdefault("failed", "no witness runs")
+            if name in model.ever_left:
+                allowed.setdefault("left", "no witness runs")
+        if name in model.displaced:
+            allowed.setdefault("left", "its address was reused")
+            allowed.setdefault("", "its address was reused")
+        return allowed
+
+    # 2. Events
+
+    def check_run(self, message: Message, machine: Machine) -> None:
+        self._expect("2 runs once", machine not in message.runs, f"{message.name} runs twice on {machine.name}")
+        if message.sent_at < machine.created_at <= self._spread_until(message):
+            self._excuse("2 not before creation", "it was still on its way")
+        else:
+            text = f"{message.name} runs on {machine.name}, which is {machine.created_at - message.sent_at:.1f} s newer"
+            self._expect("2 not before creation", machine.created_at <= message.sent_at, text)
+
+    def _spread_until(self, message: Message) -> float:
+        """Return until when a message may seem new, because it was on the network or in a paused process."""
+        paused_s = sum(length for start, length in self._model.delays if start + length >= message.sent_at)
+        is_slow = self._lossy_at >= message.sent_at or message.name.startswith("query")
+        return message.sent_at + paused_s + (LOSSY_SPREAD_S if is_slow else SPREAD_S)
+
+    def _check_delivery(self, message: Message) -> None:
+        running = self._model.running()
+        members = {one for one in running if one.joined_at <= message.sent_at}
+        due = set(message.due)
+        if message.holders.intersection(running):
+            due |= members
+        elif members - due and message.name.startswith("event"):
+            self._excuse("2 delivered", "no running process has the event")
+        for machine in sorted(due, key=lambda one: one.name):
+            self._expect("2 delivered", machine in message.runs, f"{machine.name} has missed {message.name}")
+
+    # 3. DNS and generated files
+
+    def _check_instances(self, stable_s: dict[tuple[Machine, Machine], float]) -> None:
+        """Check each observer's view of an instance that has been reachable and unchanged for this long."""
+        for promise, due_s, read in ("3 files", FILE_S, Process.in_file), ("3 DNS", DNS_S, Process.in_dns):
+            views = {}
+            for (observer, machine), seconds in stable_s.items():
+                if seconds >= due_s and (machine.serves or machine.is_drained):
+                    key = observer.name, machine.service
+                    if key not in views:
+                        views[key] = read(self._processes[observer.name], machine.service)
+                    is_right = (machine.ip in views[key]) == machine.serves
+                    text = "" if is_right else f"{observer.name} {'lacks' if machine.serves else 'has'} {machine.name}"
+                    self._expect(promise, is_right, text)
+
+    # 4. Status
+
+    def _check_status(self, observer: Machine) -> None:
+        model, host = self._model, self._world.hosts[observer.name]
+        running = model.running()
+        # Where promise 1 allows several statuses, the one that the observer lists counts.
+        listed = {one: status_at(host, one.name) for one in model.departed() if status_at(host, one.name)}
+        reasons = [f"{one.name} has failed" for one, status in listed.items() if status == "failed"]
+        reasons += [f"{one.name} is unhealthy" for one in running if not one.is_healthy and not one.is_drained]
+        for service in SERVICES:
+            providers = [one for one in (*running, *listed) if one.service == service]
+            if providers and not any(one.serves for one in providers):
+                reasons.append(f"{service} has no instance")
+        if len(running) == 1 and len(model.machines) > 1 and not any("has no" not in reason for reason in reasons):
+            self._excuse("4 status", "it is alone")
+            return
+        check(self._world, observer.name, within_s=10.0)
+        causes = {str(trouble.cause) for trouble in self._processes[observer.name].troubles()}
+        tolerated = set()
+        if any(at > self._world.now - RECENT_S for at in model.faults):
+            tolerated |= {"flapping"}
+        if any(self._world.now > at + LISTED_S for at in model.faults) and len(listed) < len(model.departed()):
+            tolerated |= {"missing"}
+        if reasons:
+            self._expect("4 status fails", causes, f"{observer.name} is well, although {reasons[0]}")
+        elif causes and causes <= tolerated:
+            self._excuse("4 status", "it reports an earlier fault")
+        else:
+            self._expect("4 status is well", not causes, f"{observer.name} reports {sorted(causes)}")
+
+    # 5. State
+
+    def check_state(self) -> None:
+        running = self._model.running()
+        unprovided = set(SERVICES) - {one.service for one in running}
+        for observer in running:
+            serf = self._processes[observer.name].node.serf
+            saved = replay(self._world.hosts[observer.name].disk)
+            tables = [saved.alive, saved.failed, saved.left, saved.pruned, serf.roster.table, serf.roster.pruned]
+            kept = [one for one in self._model.departed() if any(one.name in t for t in (*tables, serf.departures))]
+            if kept and len(running) == 1:
+                self._excuse("5 state", "it is alone")
+            elif self._model.departed():
+                surplus = Counter(one.service for one in kept) - Counter(unprovided)
+                self._expect("5 state", not surplus, f"{observer.name} still keeps {[one.name for one in kept]}")

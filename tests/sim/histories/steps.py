@@ -1,0 +1,80 @@
+"""Draws random histories. A history is a list of steps such as "kill b", which are the methods of `Fleet`."""
+
+from __future__ import annotations
+
+from random import Random
+from string import ascii_lowercase
+
+SIZES = (1, 2, 2, 3, 3, 3, 3, 3, 4, 4, 4, 5, 6, 8, 12)  # Most faults need only a few members.
+STEPS_MAX = 24
+WAITS_S = (0, 0.01, 0.3, 1, 3, 5, 5, 5, 8, 12, 15, 35, 70)
+SKIPS_H = (1, 20, 25, 100)  # These lie on both sides of the timeouts for departed members.
+ENDINGS = ("stop", "kill", "cut", "leave")
+
+# The weights of the steps for a machine that runs, for one that does not, and for the whole fleet.
+WHILE_UP = {
+    "stop": 8, "kill": 4, "cut": 2, "leave": 1, "restart": 5, "pause": 1, "move": 1, "forget": 3,
+    "event": 7, "query": 1, "tag": 1, "service": 1, "drain": 1,
+}  # fmt: skip
+WHILE_DOWN = {"start": 12, "reinstall": 2, "new": 1, "replace": 1, "move": 1}
+FLEET = {"new": 4, "split": 3, "heal": 3, "loss": 1, "skip": 1, "calm": 1, "blackout": 1}
+
+
+def draw_history(seed: int) -> list[str]:
+    """Return the history for a seed. Each history omits some kinds of steps, so that the others meet more often."""
+    rng = Random(f"{seed}/history")
+    omitted = [kind for kind in {**WHILE_UP, **WHILE_DOWN, **FLEET} if rng.random() < 0.3]
+
+    def pick(weights: dict[str, int]) -> str:
+        return rng.choices(list(weights), [w / 100 if kind in omitted else w for kind, w in weights.items()])[0]
+
+    size = rng.choice(SIZES)
+    up = list(ascii_lowercase[: rng.choice((size, rng.randint(1, size)))])
+    unused = list(ascii_lowercase[len(up) : max(SIZES)])
+    down: list[str] = []
+    steps = [f"new {' '.join(up)}", f"wait {rng.choice((0, 5, 5, 5))}"]
+    for _ in range(rng.randint(3, STEPS_MAX)):
+        name = rng.choice(up + down)
+        words: list[object] = [name]
+        if rng.random() < 0.15:
+            kind = pick(FLEET)
+            words = []
+            if kind == "new":
+                count = rng.randint(1, max(1, size - len(up)))
+                words += unused[:count]
+                up += unused[:count]
+                del unused[:count]
+            elif kind == "split":
+                words += sorted(rng.sample(up, rng.randint(min(1, len(up)), (len(up) + 1) // 2)))
+            elif kind in ("loss", "skip"):
+                words.append(rng.choice((0.1, 0.3) if kind == "loss" else SKIPS_H))
+            elif kind == "blackout":  # All machines but at most one go down together.
+                kind = rng.choice(("stop", "cut"))
+                gone = [other for other in up if other != name]
+                words += gone
+                down += gone
+                up = [other for other in up if other == name]
+        elif name in up:
+            kind = pick(WHILE_UP)
+            if kind in ENDINGS:
+                up.remove(name)
+                down.append(name)
+            elif kind == "forget":
+                words.append(rng.choice(down or up))
+            elif kind == "pause":
+                words.append(rng.choice(WAITS_S))
+        else:
+            kind = pick(WHILE_DOWN)
+            if kind == "replace" and unused:
+                up.append(unused.pop(0))
+                words.append(up[-1])
+                down.remove(name)
+            elif kind != "move":
+                kind = "start" if kind == "replace" else kind
+                down.remove(name)
+                up.append(name)
+        steps += [" ".join(map(str, (kind, *words))), f"wait {rng.choice(WAITS_S)}"]
+    steps += [f"start {name}" for name in down if rng.random() < 0.5]
+    if rng.random() < 0.2:
+        steps += ["calm", rng.choice(("week", "week restarting"))]
+    return [step for step in steps if step != "wait 0"]

@@ -1,0 +1,180 @@
+"""Random histories, the histories of known faults, and whether the checker notices each of those faults."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from textwrap import dedent
+
+import pytest
+
+from gossipd.core.node import Node
+from gossipd.core.serf import state_sync
+from gossipd.core.serf.event_history import EventHistory
+from gossipd.core.serf.members.rejoin import Rejoiner
+from gossipd.core.serf.members.roster import Roster
+from gossipd.core.serf.snapshot import Snapshot, SnapshotParser
+from gossipd.daemon.readiness import ViewReadiness
+from tests.sim.histories import checker
+from tests.sim.histories.checker import check_history
+from tests.sim.histories.fleet import Fleet
+from tests.sim.histories.promises import Broken
+from tests.sim.histories.steps import draw_history
+from tests.sim.run import Settings
+from tests.sim.scenarios import play
+from tests.sim.test_scenarios import passing_run
+
+SEEDS = range(1, 151)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [SEEDS[:75], SEEDS[75:]], ids=str)
+def test_random_histories_keep_the_promises_and_no_exception_is_the_rule(seeds):
+    counts = sum((passing_run("history", seed=seed).counts for seed in seeds), Counter())
+    assert {what[0] for what in counts} == set("12345")
+    for what, count in counts.items():
+        promise, _, exception = what.partition(", except: ")
+        checks = sum(number for name, number in counts.items() if name.startswith(promise) and "except" not in name)
+        assert not exception or count < checks / 2, what
+
+
+def test_these_histories_have_every_kind_of_step():
+    kinds = {step.split()[0] for seed in SEEDS for step in draw_history(seed)}
+    assert kinds == {name for name in vars(Fleet) if not name.startswith("_")} - {"apply"}
+
+
+def unsaved(**fields):
+    """Return a patch with which a restart loses these parts of the snapshot."""
+    finish = SnapshotParser.finish
+    return SnapshotParser, "finish", lambda self: replace(finish(self), **fields)
+
+
+def waiting_while(condition):
+    reason = ViewReadiness.not_ready_reason
+    return ViewReadiness, "not_ready_reason", lambda self: reason(self) or ("later" if condition(self) else "")
+
+
+def nothing(*arguments):
+    return None
+
+
+def searching_again():
+    record = Snapshot.record_member
+
+    def record_member(self, kind, name, address, meta, expected_back, time):
+        record(self, kind, name, address, meta, expected_back or name in self._stopped, time)
+
+    return [(Snapshot, "record_member", record_member), (Rejoiner, "_has_expired", nothing)]
+
+
+NO_AGES = [(EventHistory, "is_old", lambda self, ltime, sent_at: self.joined_at >= 0 and ltime < self.joined_ltime)]
+CRASH_AFTER_STOP = "new a b c; wait 5; stop c; wait 70; stop b; wait 5; start c; wait 5; kill c; wait 8; "
+
+# Each fault has a history, the patches that undo its fix, and the promise that is then broken.
+FAULTS = {
+    "a reinstalled seed runs an old event": (
+        "new a; new b; wait 5; event b; wait 5; kill a; wait 8; reinstall a",
+        NO_AGES,
+        "2 not before creation",
+    ),
+    "new machines that meet first run an old event": (
+        "new a; event a; wait 5; split a; new b c; wait 15",
+        NO_AGES,
+        "2 not before creation",
+    ),
+    "an event runs again after a leave": (
+        "new a; new b; wait 5; event a; wait 5; leave a; wait 5; start a",
+        NO_AGES,
+        "2 not before creation",
+    ),
+    "an event before the rejoin is lost": (
+        "new a b; wait 5; stop a; wait 5; event b; stop b; wait 5; start a; event a; wait 1; restart a; start b",
+        [(EventHistory, "add_unsent", nothing)],
+        "2 delivered",
+    ),
+    "an event before the rejoin is sent twice": (
+        "new a b; wait 5; kill a; start a; event a; wait 0.1; kill a; start a",
+        [(EventHistory, "drop_if_sent", nothing)],
+        "2 runs once",
+    ),
+    "an event hides another with its time": (
+        "new a b; wait 5; stop a; wait 5; event b; pause b 30; start a; event a; wait 1; restart a",
+        [unsaved(events=None)],
+        "2 delivered",
+    ),
+    "a crash turns into a leave after restarts": (
+        CRASH_AFTER_STOP + "restart a; start b",
+        [unsaved(status_ltimes={})],
+        "1 departures",
+    ),
+    "an old leave stays": (
+        CRASH_AFTER_STOP + "split b; start b; wait 70",
+        [(Roster, "apply_peer_failure", nothing)],
+        "1 departures",
+    ),
+    "an old leave gets later in each push/pull": (
+        "new a b c d; wait 5; stop c; wait 5; split b d; wait 15; start c; wait 15; kill c; wait 120",
+        [(state_sync, "_listed_ltime", lambda member: member.ltime)],
+        "1 departures",
+    ),
+    "a forgotten member returns": (
+        "new a b c; wait 5; stop c; wait 5; stop b; wait 5; forget a c; restart a; start b",
+        [unsaved(pruned={})],
+        "1 departures",
+    ),
+    "files wait for doubtful failures": (
+        "new a b c; wait 5; cut b c; wait 35; new d",
+        [waiting_while(ViewReadiness.doubtful)],
+        "3 files",
+    ),
+    "files wait for stopped members": (
+        "new a b c d e; wait 5; stop b c d; wait 5; restart a; new f",
+        [waiting_while(ViewReadiness.awaits_members), (Node, "expected_count", Node.missing)],
+        "3 files",
+    ),
+    "a stopped member never expires": (
+        "new a b d; wait 5; stop d; wait 5; week restarting",
+        searching_again(),
+        "5 state",
+    ),
+    "status hides a crash": ("new a b d; wait 5; kill d", [(Node, "troubles", lambda *_: [])], "4 status fails"),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_known_fault_is_fixed_and_the_checker_notices_its_return(monkeypatch, fault):
+    history, patches, promise = FAULTS[fault]
+    for seed in range(1, 6):
+        check_history(history, seed)
+    for patch in patches:
+        monkeypatch.setattr(*patch)
+    with pytest.raises(Broken, match=promise):
+        for seed in range(1, 6):
+            check_history(history, seed)
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        "new a; event a; restart a; event a",
+        "new a b; event a; wait 3; event b",
+        "new a b c; wait 5; split a; wait 20; event a; event b; event b; new d; wait 5; event a",
+        "new a b c; wait 17; restart b; stop a; wait 0.3; kill b; start b; event b",
+    ],
+    ids=["a cluster of one", "founders", "both sides of a partition", "a restart during a leave"],
+)
+def test_a_history_ends_right(history):
+    assert check_history(history)["2 runs once"] >= 2
+
+
+@pytest.mark.slow
+def test_a_failure_is_shrunk_and_can_be_pasted_into_a_test(monkeypatch):
+    steps = "new a; tag a; new b; wait 5; query a; event b; wait 5; drain b; kill a; wait 8; reinstall a; tag b"
+    monkeypatch.setattr(checker, "draw_history", lambda seed: steps.split("; "))
+    monkeypatch.setattr(*NO_AGES[0])
+    [problem] = play("history", Settings(7)).problems
+    code = dedent(problem.partition("\n")[2])
+    assert "seed=7" in code and code.count(";") <= 6
+    with pytest.raises(Broken, match="2 not before creation"):
+        exec(code)
