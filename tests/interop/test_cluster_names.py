@@ -22,6 +22,7 @@ def test_a_serf_agent_can_join_two_named_clusters_without_merging_them(lab):
     s.join(b.gossip)
     wait_until(lambda: s.statuses() == {"a": "alive", "b": "alive", "s": "alive"}, "Serf knows both")
     wait_until(lambda: "another cluster" in a.log_text() + b.log_text(), "they notice each other")
+    wait_until(lambda: "s" in b.statuses(), "b has verified Serf with a ping")
     assert a.statuses() == {"a": "alive", "s": "alive"} and b.statuses() == {"b": "alive", "s": "alive"}
     assert s.complaints() == []
 

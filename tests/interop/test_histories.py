@@ -76,9 +76,9 @@ def test_after_a_start_a_file_gains_members_at_once_and_keeps_those_that_may_be_
     agents = {name: machine(lab, name) for name in ("lb", "a", "b", "c")}
     lb, new = agents["lb"], machine(lab, "new")
     template, file = lab.directory / "names.j2", lab.directory / "names"
-    template.write_text("{{ members | map(attribute='name') | reject('eq', 'lb') | join(' ') }}")
+    template.write_text("{% for m in members if m.name != 'lb' %}{{ m.name }} {% endfor %}")
     lab.start_cluster(*agents.values())
-    assert lb.ctl("render", str(template), str(file))[0] == 0
+    assert lb.ctl("render", str(template), str(file))[::2] == (0, "")
     statuses = dict.fromkeys(agents, "alive")
     for name in order.split():
         end(agents[name])
@@ -86,5 +86,5 @@ def test_after_a_start_a_file_gains_members_at_once_and_keeps_those_that_may_be_
         wait_until_all_see([agent for agent in agents.values() if agent.running], statuses)
     lab.start(lb, new)
     lb.join(*(agent.gossip for agent in (new, agents["a"]) if agent.running))
-    assert lb.ctl("render", str(template), str(file))[0] == 0
+    assert lb.ctl("render", str(template), str(file))[::2] == (0, "")
     assert file.read_text().strip() == expected

@@ -161,8 +161,10 @@ def test_a_known_fault_is_fixed_and_the_checker_notices_its_return(monkeypatch, 
         "new a b; event a; wait 3; event b",
         "new a b c; wait 5; split a; wait 20; event a; event b; event b; new d; wait 5; event a",
         "new a b c; wait 17; restart b; stop a; wait 0.3; kill b; start b; event b",
+        "new x; new a b; wait 5; kill x; wait 20; forget a x; stop b; wait 10; reinstall x; wait 100; event x; wait 3; "
+        "kill x; wait 30; start b",
     ],
-    ids=["a cluster of one", "founders", "both sides of a partition", "a restart during a leave"],
+    ids=["a cluster of one", "founders", "both sides of a partition", "a restart during a leave", "an old forget"],
 )
 def test_a_history_ends_right(history):
     assert check_history(history)["2 runs once"] >= 2

@@ -23,8 +23,8 @@ SEEN_MAX = 1024
 UNSENT_MAX = 512
 """The number of this node's own events that wait for it to find its cluster. The oldest makes room for a new one."""
 
-SAME_TIME_S = 0.1
-"""Two copies of one event may differ this much in age."""
+SAME_TIME_S = 2.0
+"""Two copies of one event may differ this much in age, which does not count the time in gossip queues."""
 
 EventId = tuple[int, bytes]
 """An event's Lamport time, and a digest of its name and payload."""

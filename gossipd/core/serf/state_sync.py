@@ -9,7 +9,7 @@ from gossipd.core.addresses import Address, format_address
 from gossipd.core.effects import INFO, Effect, Notice
 from gossipd.core.serf.lamport import Clocks
 from gossipd.core.serf.local_node import LocalNode
-from gossipd.core.serf.members.departures import Prune
+from gossipd.core.serf.members.departures import Prune, Stage
 from gossipd.core.serf.members.missed_prunes import MissedPrunes
 from gossipd.core.serf.members.roster import LEAVING, LEFT, Roster, ignore_join_result
 from gossipd.core.serf.messages import PushPullState, decode_push_pull, encode_push_pull
@@ -69,16 +69,18 @@ class StateSync:
         """Return this node's Serf state, encoded for a push/pull."""
         clocks = self._clocks
         roster = self._roster
+        # Failures from before a restart count at once, so that a peer that starts now does not list an older leave.
+        unlisted = {name: entry.ltime for name, entry in roster.departures.at(Stage.WAS_FAILED).items() if entry.ltime}
         return encode_push_pull(
             PushPullState(
                 ltime=clocks.member.time,
-                status_ltimes={name: _listed_ltime(member) for name, member in roster.table.items()},
+                status_ltimes=unlisted | {name: _listed_ltime(member) for name, member in roster.table.items()},
                 left=list(roster.departures.left),
                 event_ltime=clocks.event.time,
                 query_ltime=clocks.query.time,
                 events=self._events.slots(now),
                 is_new=self._events.is_new,
-                failed=list(roster.departures.failed),
+                failed=[*roster.departures.failed, *unlisted],
                 pruned={name: prune.ltime for name, prune in roster.pruned.items()},
                 prune_ages_s={name: math.ceil(now - prune.received) for name, prune in roster.pruned.items()},
             )

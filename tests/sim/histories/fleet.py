@@ -90,6 +90,7 @@ class Fleet:
         world = self._world
         if name in world.hosts:
             self._await_exit(name)
+            self._model.unmet.setdefault(name, []).append(self._model.machines[name].witnesses)
         else:
             world.add(name, start=False)
         world.readdress(name, ip)
@@ -98,7 +99,7 @@ class Fleet:
 
     def _boot(self, machine: Machine, files: dict) -> None:
         world, name = self._world, machine.name
-        machine.status, machine.started_at, machine.found_at, machine.witnesses = "alive", world.now, inf, set()
+        machine.status, machine.found_at, machine.witnesses = "alive", inf, set()
         self._model.machines[name] = machine
         self._model.forgotten.pop(name, None)
         self._processes.pop(name, None)
@@ -148,7 +149,7 @@ class Fleet:
 
     def _end(self, machine: Machine, status: str, is_saved: bool) -> None:
         now = self._world.now
-        machine.status, machine.ended_at = status, now
+        machine.status = status
         self._model.faults.append(now)
         for message in self._model.messages.values():
             # Only an event that still waits for its sender to find the cluster outlives the process.
@@ -170,8 +171,10 @@ class Fleet:
             if reply := world.hosts[name].replies.get(id):
                 break
         model.forgotten_at[target] = world.now
-        if not reply.result.alive:
-            model.forgotten[target] = Forgetting(world.now, {m for m in knowing if m.name in reply.result.confirmed})
+        witnesses = {one for one in knowing if one.name in reply.result.confirmed and not reply.result.alive}
+        model.unmet.setdefault(target, []).append(witnesses)
+        if witnesses:
+            model.forgotten[target] = Forgetting(world.now, witnesses)
 
     # Changes of a machine
 

@@ -22,8 +22,6 @@ class Machine:
     status: str = "alive"  # Or "failed" or "left".
     has_retired: bool = False  # It has left for good.
     is_paused: bool = False
-    started_at: float = -inf
-    ended_at: float = -inf
     found_at: float = inf  # When its current process first listed another member.
     joined_at: float = inf  # When it was first in touch with another member.
     met: dict[str, float] = field(default_factory=dict)  # When it was last in touch with each name.
@@ -70,6 +68,8 @@ class Model:
     messages: dict[str, Message] = field(default_factory=dict)
     forgotten: dict[str, Forgetting] = field(default_factory=dict)  # Until the name returns.
     forgotten_at: dict[str, float] = field(default_factory=dict)  # The latest attempt to forget each name.
+    # For each loss of state and each forget, the machines that knew the name, until it has been in touch with one.
+    unmet: dict[str, list[set[Machine]]] = field(default_factory=dict)
     ever_left: set[str] = field(default_factory=set)  # A change of address counts as a leave.
     displaced: set[str] = field(default_factory=set)  # The names whose address another machine has taken.
     cut_off: tuple[str, ...] = ()  # One side of the partition.

@@ -69,6 +69,8 @@ class Promises:
                 one.met[other.name] = now
                 one.joined_at = min(one.joined_at, now)
                 other.witnesses.add(one)
+                if unmet := model.unmet.get(other.name):
+                    unmet[:] = [witnesses for witnesses in unmet if one not in witnesses]
         self._audiences = [entry for entry in self._audiences if now <= entry[0]]
         for _, sender, must_stay, audience in self._audiences:
             audience &= {one for one in running if model.has_path(one, sender)}
@@ -110,6 +112,8 @@ class Promises:
             self._check_delivery(message)
         if len(running) > 1:
             self._check_instances({(one, other): CALM_S for one in running for other in running})
+            for observer in running:
+                self._check_removals(observer)
         for observer in running:
             self._check_status(observer)
 
@@ -145,10 +149,11 @@ class Promises:
             allowed[""] = "it never met the member"
         elif now > met_at + LISTED_S:
             allowed[""] = "the member may be reaped"
-        if name in model.forgotten_at:
+        is_unordered = bool(model.unmet.get(name))
+        if name in model.forgotten_at and (is_unordered or met_at < model.forgotten_at[name]):
             allowed[""] = "the name was once forgotten"
         witnesses = [one for one in machine.witnesses & running if now < one.met[name] + LISTED_S]
-        if not witnesses or name in model.forgotten_at:
+        if not witnesses or is_unordered:
             allowed.setdefault("failed", "no witness runs")
             if name in model.ever_left:
                 allowed.setdefault("left", "no witness runs")
@@ -199,6 +204,17 @@ class Promises:
                     text = "" if is_right else f"{observer.name} {'lacks' if machine.serves else 'has'} {machine.name}"
                     self._expect(promise, is_right, text)
 
+    def _check_removals(self, observer: Machine) -> None:
+        """Check that no member that has left gets traffic, nor an unhealthy one while another can serve."""
+        model, process = self._model, self._processes[observer.name]
+        served = {one.service for one in model.running() if one.serves}
+        unwanted = [one for one in model.running() if not one.is_healthy and one.service in served]
+        unwanted += [one for one in model.departed() if status_at(self._world.hosts[observer.name], one.name) == "left"]
+        for machine in unwanted:
+            if sum(one.ip == machine.ip for one in model.machines.values()) == 1:
+                listed = process.in_file(machine.service) + process.in_dns(machine.service)
+                self._expect("3 removed", machine.ip not in listed, f"{observer.name} still uses {machine.name}")
+
     # 4. Status
 
     def _check_status(self, observer: Machine) -> None:
@@ -223,7 +239,8 @@ class Promises:
         if any(self._world.now > at + LISTED_S for at in model.faults) and len(listed) < len(model.departed()):
             tolerated |= {"missing"}
         if reasons:
-            self._expect("4 status fails", causes, f"{observer.name} is well, although {reasons[0]}")
+            current = causes if "failed" in listed.values() else causes - tolerated  # A failed one may be flapping.
+            self._expect("4 status fails", current, f"{observer.name} is well, although {reasons[0]}")
         elif causes and causes <= tolerated:
             self._excuse("4 status", "it reports an earlier fault")
         else:

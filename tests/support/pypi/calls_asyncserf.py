@@ -44,6 +44,8 @@ async def calls(client, nursery):  # type: ignore[no-untyped-def]
     results["answers"] = []
     async with client.query("load", b"now", nodes=["ann"], request_ack=True, timeout=3) as query:
         async for record in query:
+            if not getattr(record, "from"):
+                continue  # Serf's agent sometimes sends a record without a sender when a query ends.
             payload = record.payload.decode() if record.payload else None
             results["answers"].append([record.type, getattr(record, "from"), payload])
     results["answers"].sort()

@@ -132,13 +132,21 @@ def _fetch_members(arguments: Arguments, text: str) -> tuple[list[Member], list[
 
 def keep_listed(text: str, selected: list[Member], everyone: list[Member]) -> None:
     """Mark the departed members that `text` still lists as alive, because they may be booting with this machine."""
-    in_use = {member.host for member in everyone if member.status not in GONE}
-    departed = [member for member in selected if member.status in GONE]
-    # An address in the text does not stand for a departed member if a live one has it too.
-    names = members_in_text(text, [member for member in departed if member.host not in in_use])
-    live_addresses = {member.address for member in everyone if member.status not in GONE}
-    words = set(HOST_NAME.findall(text))
-    names.update(member.name for member in departed if member.name in words and member.address not in live_addresses)
+    words, addresses = _words_and_addresses(text)
+    live = [member for member in everyone if member.status not in GONE]
+    live_hosts = {member.host for member in live}
+    live_addresses = {member.address for member in live}
+    has_addresses = any(member.host in addresses for member in selected)
+
+    def is_listed(member: Member) -> bool:
+        """Prefer the address, because a name such as `web` may be a word of the template."""
+        if not has_addresses:
+            return member.name in words
+        return member.host in addresses and (member.host not in live_hosts or member.name in words)
+
+    # A member that has a SWIM state has departed since the daemon started.
+    departed = [one for one in selected if one.status in GONE and not one.state and one.address not in live_addresses]
+    names = {member.name for member in departed if is_listed(member)}
     for member in (*selected, *everyone):
         if member.name in names:
             member.status = "alive"
@@ -157,9 +165,13 @@ def _state_between_merges(client: Client) -> DaemonState:
 
 def members_in_text(text: str, members: list[Member]) -> set[str]:
     """Return the names of the `members` whose name or IP address appears as a word in `text`."""
-    words = set(HOST_NAME.findall(text))
-    addresses = words.union(re.findall(r"[0-9a-f:]+", text))  # the colons of IPv6 end a word
+    words, addresses = _words_and_addresses(text)
     return {member.name for member in members if member.name in words or member.host in addresses}
+
+
+def _words_and_addresses(text: str) -> tuple[set[str], set[str]]:
+    words = set(HOST_NAME.findall(text))
+    return words, words.union(re.findall(r"[0-9a-f:]+", text))  # the colons of IPv6 end a word
 
 
 def read_text(path: str) -> str:

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from gossipd.client.blocking import Client
-from gossipd.ctl.commands.render.selection import members_in_text
+from gossipd.ctl.commands.render.selection import keep_listed, members_in_text
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from gossipd.render.managed_file import ManagedFile, Rejected
 from tests.support.disks import small_disk
@@ -53,6 +53,28 @@ def test_failed_members_that_outnumber_the_live_ones_stay_only_if_they_failed_to
     assert render(NAMES)[2] == "a"
     daemon.backend.member_list.append(failed("d", 4, 100 + later_s))
     assert render(NAMES)[2] == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "host", "port", "state", "status"),
+    [
+        ("upstream web { 10.0.0.2 }", "10.0.0.1", 1, "", "left"),
+        ("10.0.0.1 10.0.0.2", "10.0.0.1", 1, "", "alive"),
+        ("10.0.0.1 10.0.0.2", "10.0.0.1", 1, "left", "left"),
+        ("[fd00::1]:80", "fd00::1", 1, "", "alive"),
+        ("web db", "10.0.0.1", 1, "", "alive"),
+        ("db 10.0.0.2", "10.0.0.2", 2, "", "left"),
+        ("web 10.0.0.2", "10.0.0.2", 2, "", "alive"),
+        ("web 10.0.0.2", "10.0.0.2", 1, "", "left"),
+    ],
+)
+def test_only_a_member_from_before_the_start_that_the_file_lists_is_kept(text, host, port, state, status):
+    members = [
+        SimpleNamespace(name="web", host=host, address=(host, port), status="left", state=state),
+        SimpleNamespace(name="db", host="10.0.0.2", address=("10.0.0.2", 1), status="alive", state="alive"),
+    ]
+    keep_listed(text, members, members)
+    assert members[0].status == status
 
 
 def test_a_members_handler_prints_that_failed_members_stay_so_that_the_daemon_can_report_it(
