@@ -13,7 +13,7 @@ from tests.support.pages import commands_in, section_of
 from tests.support.processes import wait_until
 
 KILL_INTERVAL_S = 40.0
-RETURN_S = 75.0  # after a restart, files wait a minute for half of the members
+RETURN_S = 75.0  # after a restart, files may keep absent members for a minute
 FAMILIES = pytest.mark.parametrize("ipv6", [False, True], ids=["IPv4", "IPv6 only"])
 
 

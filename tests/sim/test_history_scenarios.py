@@ -9,7 +9,7 @@ from textwrap import dedent
 import pytest
 
 from gossipd.core.node import Node
-from gossipd.core.serf import state_sync
+from gossipd.core.serf import queues, state_sync
 from gossipd.core.serf.event_history import EventHistory
 from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Roster
@@ -80,6 +80,11 @@ FAULTS = {
     "new machines that meet first run an old event": (
         "new a; event a; wait 5; split a; new b c; wait 15",
         NO_AGES,
+        "2 not before creation",
+    ),
+    "an event that has waited for a recipient reaches a new machine": (
+        "new a; event a; wait 5; split a; new b; wait 5; new c; wait 3",
+        [(queues, "LONE_EVENT_S", 1e9)],
         "2 not before creation",
     ),
     "an event runs again after a leave": (
@@ -163,8 +168,16 @@ def test_a_known_fault_is_fixed_and_the_checker_notices_its_return(monkeypatch, 
         "new a b c; wait 17; restart b; stop a; wait 0.3; kill b; start b; event b",
         "new x; new a b; wait 5; kill x; wait 20; forget a x; stop b; wait 10; reinstall x; wait 100; event x; wait 3; "
         "kill x; wait 30; start b",
+        "new a b c; wait 5; event a; drain b; stop c; wait 1; cut a; start a",
     ],
-    ids=["a cluster of one", "founders", "both sides of a partition", "a restart during a leave", "an old forget"],
+    ids=[
+        "a cluster of one",
+        "founders",
+        "both sides of a partition",
+        "a restart during a leave",
+        "an old forget",
+        "a leave that handlers have not seen",
+    ],
 )
 def test_a_history_ends_right(history):
     assert check_history(history)["2 runs once"] >= 2

@@ -15,6 +15,12 @@ from gossipd.core.swim.memberlist import Memberlist
 
 QUERY_SPREAD_MIN_S = 5.0  # A query with a shorter timeout is still gossiped for this long, so that it reaches everyone.
 
+LONE_EVENT_S = 0.5
+"""How long a user event stays queued while no other member is up. That covers a member which is just being verified.
+
+A broadcast has no age, so one that waited for a recipient would look new to a new machine. Push/pulls still carry it.
+"""
+
 
 class Queues:
     """Queues Serf's broadcasts, and limits the depth of the queues.
@@ -79,7 +85,7 @@ class Queues:
         self._query.set_expiry(message, now + max(timeout_ns / 1e9, QUERY_SPREAD_MIN_S))
 
     def drop_events(self, now: float) -> None:
-        """Stop gossiping the queued user events. Push/pulls still carry them."""
+        """Stop gossiping the queued user events, because no other member is up. See LONE_EVENT_S."""
         self._event.prune(0, now)
 
     def note_duplicate(self, message: bytes, source: Address) -> bool:
@@ -104,6 +110,8 @@ class Queues:
         if Timer.QUEUE_REPORT not in self._timers:
             self._timers.set(Timer.QUEUE_REPORT, now + self._config.queue_check_interval_s)
         self._memberlist.queue_user(queue, message, now, source=source, on_done=on_done, delay_s=delay_s)
+        if queue is self._event and not self._memberlist.any_other_up():
+            queue.set_expiry(message, now + LONE_EVENT_S)
         dropped = queue.prune(self._config.queue_depth_limit(len(self._members)), now)
         self._dropped[queue] += dropped
         self.dropped_total += dropped

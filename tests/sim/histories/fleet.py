@@ -16,7 +16,7 @@ from gossipd.core.events import MemberEvent, UserEvent
 from gossipd.errors import CommandError
 from tests.sim.histories.model import SERVICES, Forgetting, Machine, Message, Model
 from tests.sim.histories.process import Process
-from tests.sim.histories.promises import CALM_S, SAVE_S, SPREAD_S, Promises, service_tag
+from tests.sim.histories.promises import CALM_S, SAVE_S, SLOW_CALM_S, SPREAD_S, Promises, service_tag
 from tests.sim.world import PORT, RUNNING, World
 
 RESTART_S = 0.4
@@ -308,6 +308,9 @@ class Fleet:
         self.heal()
         self._end_pauses()
         self.wait(CALM_S)
+        deadline = self._world.now + SLOW_CALM_S - CALM_S
+        while self._world.now < deadline and self.promises.awaits_direct_contact():
+            self.wait(CALM_S)
         self.promises.check_after_calm()
 
     def week(self, restarting: str = "") -> None:

@@ -23,6 +23,7 @@ LOSSY_SPREAD_S = 12.0  # A push/pull may take until its timeout.
 FILE_S = 5.0
 DNS_S = 15.0
 CALM_S = 120.0
+SLOW_CALM_S = 1800.0
 RECENT_S = 900.0  # `status` reports repeated outages and stalls for this long.
 LISTED_S = 24 * 3600.0
 REMEMBERED_S = 4 * 24 * 3600.0
@@ -125,6 +126,15 @@ class Promises:
         service = {f"service:{machine.service}": "80:drained"} if machine.is_drained else service_tag(machine)
         wanted = "alive", machine.ip, machine.tags | service
         self._expect("1 members", seen == wanted, f"{observer.name} lists {machine.name} as {seen}, not {wanted}")
+
+    def awaits_direct_contact(self) -> bool:
+        """Return True if members disagree about a departure that others do not list, and thus cannot pass on."""
+        hosts = [self._world.hosts[one.name] for one in self._model.running()]
+        for machine in self._model.departed():
+            if {str(status_at(host, machine.name)) for host in hosts} >= {"", "left", "failed"}:
+                self._excuse("1 departures", "few members list it")
+                return True
+        return False
 
     def _check_departed(self, observer: Machine, machine: Machine) -> None:
         allowed = self._allowed_statuses(observer, machine)
