@@ -169,6 +169,7 @@ def test_a_known_fault_is_fixed_and_the_checker_notices_its_return(monkeypatch, 
         "new x; new a b; wait 5; kill x; wait 20; forget a x; stop b; wait 10; reinstall x; wait 100; event x; wait 3; "
         "kill x; wait 30; start b",
         "new a b c; wait 5; event a; drain b; stop c; wait 1; cut a; start a",
+        "new a b c; wait 5; split c; wait 20; new d e f; wait 5; move f; event e",
     ],
     ids=[
         "a cluster of one",
@@ -177,6 +178,7 @@ def test_a_known_fault_is_fixed_and_the_checker_notices_its_return(monkeypatch, 
         "a restart during a leave",
         "an old forget",
         "a leave that handlers have not seen",
+        "a seed that hangs",
     ],
 )
 def test_a_history_ends_right(history):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import count
@@ -74,7 +75,7 @@ class LocalNode:
         self._leave_command_id = 0
         self.left = False  # True when the leave is complete. `Roster.leaving` is True from its start.
         self.joins_without_replay = 0  # The joins in progress that ignore earlier user events.
-        self.requested_replays = 0  # The `Join` commands in progress that ask for them.
+        self._join_commands: Counter[bool] = Counter()  # The `Join` commands in progress, by their `replay`.
         self.tags: Mapping[str, str] = dict(config.tags)  # The tags of the settings and of clients, which are saved.
         self.managed_tags: Mapping[str, str] = dict(config.managed_tags)
         require_room(self.tags, self.managed_tags, config.protocol)
@@ -87,16 +88,18 @@ class LocalNode:
         """Run a `Join` command. Its reply has the number of addresses reached, or Serf's error if there were none."""
 
         def on_done(reached: int, failures: list[JoinFailure], now: float, out: list[Effect]) -> None:
-            if command.replay:
-                self.requested_replays -= 1
+            self._join_commands[command.replay] -= 1
             if reached:
                 out.append(Reply(id, reached))
             else:
                 out.append(Reply(id, 0, serf_error_list([failure.serf_text for failure in failures]), failures))
 
         self.start_join(command, on_done, now, out)
-        if command.replay:
-            self.requested_replays += 1
+        self._join_commands[command.replay] += 1
+
+    def is_asked_to_join(self, *, replay: bool) -> bool:
+        """Return True while a `Join` command with this flag runs. The rejoiner's attempts are no commands."""
+        return self._join_commands[replay] > 0
 
     def start_join(self, command: Join, on_done: JoinDone, now: float, out: list[Effect]) -> None:
         """Push/pull with the command's addresses, and call `on_done` with the result instead of sending a `Reply`.

@@ -96,6 +96,10 @@ class StateSync:
         self._merge_clocks(state, dialled_by, now, out)
         self._merge_intents(state, now, out)
         ignore_old = join and self._local_node.joins_without_replay > 0
+        if ignore_old and self._events.has_found_cluster and not self._local_node.is_asked_to_join(replay=False):
+            # This node is a member already, although the attempt at another seed may hang for seconds.
+            ignore_old = False
+            self._events.skip_undated(state)
         self._events.replay(state, ignore_old, now, out)
         return state
 

@@ -39,6 +39,9 @@ class Fleet:
     def apply(self, step: str) -> None:
         kind, *words = step.split()
         getattr(self, kind)(*words)
+        for machine in self._model.running():
+            if self._world.now < machine.changed_at + SPREAD_S:
+                self.promises.review_change(machine)
         self.promises.update_links()
 
     # Starts
@@ -202,13 +205,15 @@ class Fleet:
             self._set_tag(machine, "drain", "no" if machine.is_drained else "yes")
 
     def _set_tag(self, machine: Machine, key: str, value: str) -> None:
-        machine.tags[key], machine.changed_at = value, self._world.now
+        machine.tags[key] = value
+        machine.changed_at = self._world.now
         self._world.command(machine.name, SetTags({key: value}))
 
     def service(self, name: str) -> None:
         """Let a machine's service fail, or recover."""
         for machine in self._up(name):
-            machine.is_healthy, machine.changed_at = not machine.is_healthy, self._world.now
+            machine.is_healthy = not machine.is_healthy
+            machine.changed_at = self._world.now
             announce = self._processes[name].node.serf.local_node.set_service_states
             self._world.run_in_core(self._world.hosts[name], partial(announce, service_tag(machine)))
 

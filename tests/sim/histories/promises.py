@@ -24,6 +24,7 @@ FILE_S = 5.0
 DNS_S = 15.0
 CALM_S = 120.0
 SLOW_CALM_S = 1800.0
+GOSSIP_TO_FAILED_S = 60.0
 RECENT_S = 900.0  # `status` reports repeated outages and stalls for this long.
 LISTED_S = 24 * 3600.0
 REMEMBERED_S = 4 * 24 * 3600.0
@@ -87,6 +88,15 @@ class Promises:
             return False
         is_current = (one, other) in self._links or member.meta == self._processes[other.name].node.serf.node_meta()
         return is_current and member.status == "alive" and member.address[0] == other.ip
+
+    def review_change(self, machine: Machine) -> None:
+        """Allow more time for a change of tags whose gossip may be wasted on members that have just been lost."""
+        model, host = self._model, self._world.hosts[machine.name]
+        lost = [one for one in model.machines.values() if not (one.is_up and model.has_path(one, machine))]
+        recent = any(at > self._world.now - GOSSIP_TO_FAILED_S for at in model.faults)
+        if recent and any(status_at(host, one.name) in ("alive", "failed") for one in lost):
+            self._excuse("3 files", "the change came soon after a failure")
+            self._links = {pair: since for pair, since in self._links.items() if machine not in pair}
 
     def audience(self, sender: Machine, must_stay: bool) -> set[Machine]:
         """Return the machines in touch with `sender`. Those that lose touch within SPREAD_S drop out of the set."""
@@ -221,7 +231,8 @@ class Promises:
         unwanted = [one for one in model.running() if not one.is_healthy and one.service in served]
         unwanted += [one for one in model.departed() if status_at(self._world.hosts[observer.name], one.name) == "left"]
         for machine in unwanted:
-            if sum(one.ip == machine.ip for one in model.machines.values()) == 1:
+            # A reused address may be listed for its other owner.
+            if all(model.machines[name].ip != machine.ip for name in model.displaced):
                 listed = process.in_file(machine.service) + process.in_dns(machine.service)
                 self._expect("3 removed", machine.ip not in listed, f"{observer.name} still uses {machine.name}")
 

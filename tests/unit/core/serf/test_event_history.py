@@ -10,6 +10,7 @@ from gossipd.core.serf.event_history import SEEN_MAX, UNSENT_MAX
 from gossipd.core.serf.members.departures import PRUNED_MAX, Prune
 from gossipd.core.serf.messages import EventSlot, PushPullState, UserEventMessage, decode, encode_push_pull
 from gossipd.core.serf.snapshot import SnapshotParser
+from gossipd.core.serf.user_events import DATED_S
 from tests.support.serf import SOURCE, SerfBench, replay
 
 
@@ -122,3 +123,13 @@ def test_times_are_stored_as_wall_time():
     parser.feed(bench.serf.snapshot.serializer(5000.0)())
     restored = parser.finish()
     assert (restored.events.created_at, restored.pruned["x"].received) == (-400.0, -340.0)
+
+
+@pytest.mark.parametrize(("after_s", "age_ms"), [(DATED_S - 1, 1), (DATED_S, 0)])
+def test_a_node_that_has_met_only_new_ones_dates_its_first_events(after_s, age_ms):
+    bench = SerfBench(is_established=False)
+    bench.member_joins("a")
+    merge(bench, clock=1, is_new=True)
+    bench.run_until(bench.now + after_s)
+    bench.run_command(SendEvent("booted"))
+    assert [decode(message).age_ms for message in bench.drain_broadcasts()] == [age_ms]
