@@ -7,7 +7,8 @@ exception a panic threshold. The rules are:
 * A member that has left is always dropped. So is a failed member whose address now belongs to a live one.
 * Failures form a group if each follows the previous one within TOGETHER_S. The members of a group stay in the file if
   they outnumber the selected members that are alive. Otherwise they are dropped.
-* A member that has been out of the file for longer than TOGETHER_S returns only when it is alive again.
+* A dropped member returns while it is failed only if further members depart within TOGETHER_S. A drain or a change of
+  tags is no sign of a fault in the network.
 * A member that failed while the daemon was down belongs to no group. It stays only if the file already lists it and no
   selected member is alive.
 
@@ -20,6 +21,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
+from math import inf
 from typing import NamedTuple, Protocol, TypeVar
 
 TOGETHER_S = 15.0
@@ -95,6 +97,7 @@ def serving_members(
     }
     alive_count = sum(member.status not in GONE for member in selected)
     departure_times = sorted(member.since for member in selected if member.status in GONE and member.since is not None)
+    last_leave = max((one.since for one in selected if one.status == "left" and one.since is not None), default=-inf)
     candidate_failures = {member.name: failures[member.name] for member in candidates if member.name in failures}
 
     staying: set[str] = set()
@@ -105,10 +108,13 @@ def serving_members(
         staying.update(name for name, failure in candidate_failures.items() if failure == listed_with_unknown_time)
     for group in _group_by_time(candidate_failures):
         failure_times = [failed_at for failed_at, _ in group]
+        has_grown = any(failures[name] != before.get(name) for _, name in group)
         for failed_at, name in group:
             out_since = failures[name].out_since
             if out_since is None:
                 stays = len(group) > alive_count
+            elif not has_grown and last_leave < failed_at:
+                stays = False
             else:
                 # A dropped member returns if its group outnumbered the live members within TOGETHER_S of its failure.
                 # That moment is reconstructed, because the file may be new or may have missed some changes.

@@ -73,6 +73,8 @@ TIMES_ALONE_TELL = [
     [
         *TIMES_ALONE_TELL,
         ("abc", "0 failed a, 60 untagged bc", "bc -"),
+        ("abc", "0 failed a, 40 failed b, 45 untagged c", "bc c -"),
+        ("abcde", "0 left e, 1 failed a, 2 failed b, 3 untagged c", "abcd bcd cd d"),
         ("abc", "0 failed a, 20 restart, 21 untagged bc", "bc bc -"),
         ("abc", "0 failed ab, 60 restart, 99 tick", "abc abc abc"),
         ("abc", "0 failed ab, 60 alive d, 90 untagged d", "abc cd c"),
