@@ -26,6 +26,8 @@ from gossipd.model.panic_threshold import without_left_or_displaced
 # power failure.
 RETURN_TIMEOUT_S = 60.0
 
+NO_DOUBTS = False, 0
+
 
 class ViewReadiness:
     """Tracks whether this node has found its cluster since it started, and is still connected to it."""
@@ -88,6 +90,10 @@ class ViewReadiness:
         for member in members:
             member.status = Status.ALIVE
         return {member.name: member for member in members}
+
+    def doubts(self) -> tuple[bool, int]:
+        """Return NO_DOUBTS, or a value that changes when a doubt ends, which no member event announces."""
+        return self.awaits_members(), len(self.doubtful())
 
     def with_doubtful(self, members: Iterable[Member]) -> Iterator[Member]:
         """Return `members` as generated files should see them, with the doubtful ones as alive."""

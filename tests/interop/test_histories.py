@@ -69,6 +69,22 @@ def test_an_event_before_the_rejoin_survives_a_restart_and_runs_once_everywhere(
     assert ran_until(lab, a, "missed") == ["early", "missed"]
 
 
+def test_a_waiting_event_is_on_the_disk_when_it_is_reported_as_sent(lab):
+    snapshot = lab.directory / "a.snapshot"
+    a, b = lab.agent("gossipd", "a", options=[f"--snapshot={snapshot}"]), machine(lab, "b")
+    lab.start_cluster(a, b)
+    end(a)
+    b.pause()
+    a.start()
+    for count in range(1, 4):
+        send(a, f"early{count}")
+        assert snapshot.read_text().count("# unsent: ") == count
+    end(a, signal.SIGKILL)
+    b.resume()
+    a.start()
+    assert ran_until(lab, b, "early3").count("early3") == 1
+
+
 @pytest.mark.parametrize(
     ("order", "expected"), [("lb a b c", "a b c new"), ("a b c lb", "a b c new"), ("b c lb", "a new")]
 )

@@ -99,7 +99,7 @@ class StateSync:
         if ignore_old and self._events.has_found_cluster and not self._local_node.is_asked_to_join(replay=False):
             # This node is a member already, although the attempt at another seed may hang for seconds.
             ignore_old = False
-            self._events.skip_undated(state)
+            self._events.note_join(state)
         self._events.replay(state, ignore_old, now, out)
         return state
 

@@ -58,7 +58,7 @@ class Process:
     def render(self) -> None:
         """Update the files as `gossipctl render --service` would, unless they have to wait."""
         readiness = self._readiness
-        inputs = self.node.members_version, readiness.awaits_members(), len(readiness.doubtful())
+        inputs = self.node.members_version, readiness.doubts()
         if readiness.not_ready_reason() or inputs == self._rendered_from:
             return
         self._rendered_from = inputs

@@ -245,12 +245,15 @@ class Promises:
         listed = {one: status_at(host, one.name) for one in model.departed() if status_at(host, one.name)}
         reasons = [f"{one.name} has failed" for one, status in listed.items() if status == "failed"]
         reasons += [f"{one.name} is unhealthy" for one in running if not one.is_healthy and not one.is_drained]
+        outages = []
         for service in SERVICES:
             providers = [one for one in (*running, *listed) if one.service == service]
             if providers and not any(one.serves for one in providers):
-                reasons.append(f"{service} has no instance")
-        if len(running) == 1 and len(model.machines) > 1 and not any("has no" not in reason for reason in reasons):
-            self._excuse("4 status", "it is alone")
+                outages.append(f"{service} has no instance")
+        if observer.found_at < inf or not (observer.seeds or listed or observer.met):
+            reasons += outages
+        elif outages and not reasons:
+            self._excuse("4 status", "it has not found its cluster")
             return
         check(self._world, observer.name, within_s=10.0)
         causes = {str(trouble.cause) for trouble in self._processes[observer.name].troubles()}
@@ -259,6 +262,8 @@ class Promises:
             tolerated |= {"flapping"}
         if any(self._world.now > at + LISTED_S for at in model.faults) and len(listed) < len(model.departed()):
             tolerated |= {"missing"}
+        if len(running) == 1 and len(model.machines) > 1 and not reasons:
+            tolerated |= {"isolated"}
         if reasons:
             current = causes if "failed" in listed.values() else causes - tolerated  # A failed one may be flapping.
             self._expect("4 status fails", current, f"{observer.name} is well, although {reasons[0]}")

@@ -48,7 +48,7 @@ from gossipd.daemon.handlers.dispatch.standby import Standby
 from gossipd.daemon.handlers.launch.environment import has_safe_name
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.launch.process import ProcessResult
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.readiness import NO_DOUBTS, ViewReadiness
 from gossipd.daemon.slices import map_in_slices
 from gossipd.daemon.tasks import open_tasks
 from gossipd.model.advice import Advice, advise, command
@@ -67,7 +67,6 @@ CHANGE_WAIT_MAX_S = 60.0  # So is a change that waits for this long, beyond the 
 ONCE_WAIT_MAX_S = 60.0  # After its start, a handler with `once` waits at most this long for the member list.
 
 _DEFERRED_ADVICE = advise("it waits because the member list may be incomplete; run:", command("gossipctl members"))
-_NO_DOUBTS = False, 0
 _RENDERS = re.compile(r"gossipctl\b.*\brender\b")
 
 log = logging.getLogger("gossipd.handlers")
@@ -117,7 +116,7 @@ class Reconciler:
         """Repeat the steps in the module's docstring until the daemon begins to stop."""
         self.request_run()
         retry_s = 0.0  # Zero means that no retry is pending.
-        doubts = _NO_DOUBTS
+        doubts = NO_DOUBTS
         while True:
             with trio.move_on_after(retry_s or inf):
                 await self._wait_for_change(doubts)
@@ -125,7 +124,7 @@ class Reconciler:
             if self._stopped or self._engine.life.end_requested.is_set():
                 return
             self._changed = trio.Event()
-            doubts = self._doubts()
+            doubts = NO_DOUBTS if self._handler.once else self._readiness.doubts()
             if self._handler.once and not self._is_first():
                 self._clear_faults("panic", "left out")
                 self._handler_faults.note_standby(self._handler)
@@ -146,16 +145,12 @@ class Reconciler:
                 retry_s = min(2 * retry_s if retry_s else self._handler.interval_s, RETRY_MAX_S)
             await trio.sleep_until(started_at + self._handler.interval_s)
 
-    def _doubts(self) -> tuple[bool, int]:
-        """Return a value that changes when a doubt ends, which no member event announces."""
-        return _NO_DOUBTS if self._handler.once else (self._readiness.awaits_members(), len(self._readiness.doubtful()))
-
     async def _wait_for_change(self, doubts: tuple[bool, int]) -> None:
         """Wait for the flag, or for the end of one of the `doubts` with which the last run began."""
         while True:
-            with trio.move_on_after(inf if doubts == _NO_DOUBTS else POLL_INTERVAL_S):
+            with trio.move_on_after(inf if doubts == NO_DOUBTS else POLL_INTERVAL_S):
                 await self._changed.wait()
-            if self._changed.is_set() or self._doubts() != doubts:
+            if self._changed.is_set() or self._readiness.doubts() != doubts:
                 return
 
     def _is_first(self) -> bool:

@@ -64,6 +64,15 @@ def test_a_creation_in_the_future_hides_no_event():
     assert merge(restarted(new_node(), now=50.0), ("missed", 9, 500)) == ["missed"]
 
 
+def test_a_join_in_the_future_hides_no_event_that_is_sent_after_the_start():
+    bench = new_node()
+    merge(bench)
+    bench.serf.snapshot.events.note_join(10, bench.now)
+    bench = restarted(bench, now=50.0)
+    bench.run_until(55.0)
+    assert merge(bench, ("before", 3, 6), ("after", 4, 4)) == ["after"]
+
+
 @pytest.mark.parametrize(("count", "expected"), [(SEEN_MAX, ["missed"]), (SEEN_MAX + 1, [])])
 def test_no_event_runs_again_after_a_restart_however_many_there_were(count, expected):
     bench = new_node()

@@ -148,6 +148,9 @@ class FakeBackend:
         self.members_asked += 1
         return list(self.member_list)
 
+    def send_event(self, command, done):
+        self.submit(command, done)
+
     def test_paths(self, names, done):
         self.submit(CheckPaths(names), done)
 

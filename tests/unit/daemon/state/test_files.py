@@ -428,3 +428,20 @@ def test_a_secret_file_that_stays_readable_for_all_causes_a_warning(tmp_path, mo
         monkeypatch.setattr(files.os, name, raising(PermissionError(errno.EPERM, "")))
     replace_file(f"{tmp_path}/f", b"new", 0o600, keep_mode=False)
     assert ((tmp_path / "f").read_text(), "all users" in caplog.text) == ("new", warns)
+
+
+@pytest.mark.parametrize("is_owner", [True, False])
+def test_a_secret_is_written_in_place_even_if_the_mode_cannot_change(tmp_path, monkeypatch, caplog, is_owner):
+    def refuse(*arguments):
+        raise PermissionError(errno.EPERM, "Operation not permitted")
+
+    path = tmp_path / "snapshot"
+    path.write_bytes(b"old")
+    path.chmod(0o666)
+    file = LockedFile(str(path))
+    for name in ["replace"] if is_owner else ["replace", "chmod", "fchmod"]:
+        monkeypatch.setattr(os, name, refuse)
+    file.replace(b"new", is_secret=True)
+    file.close()
+    assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"new", 0o600 if is_owner else 0o666)
+    assert ("can be read by all users" in caplog.text) != is_owner

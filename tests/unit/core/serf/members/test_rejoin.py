@@ -109,9 +109,8 @@ def test_with_others_the_missing_are_tried_one_at_a_time_and_the_members_share_t
     tried = attempts_within(bench, 590.0)
     assert 15 <= len(tried) <= 35 and {*tried[-2:]} <= {B, C}
     assert 5 <= len(attempts_within(bench, 6000.0)) <= 35  # one in ten: two are missing, twenty are alive
-    assert list(saved_state(bench).failed) == [
-        "b"
-    ]  # Only the address of c is known, so no later start searches for it.
+    # Only the address of c is known, so no later start searches for it.
+    assert list(saved_state(bench).failed) == ["b"]
     attempts_within(bench, 1500.0)
     assert not {"b", "c"} & {*saved_state(bench).alive, *saved_state(bench).failed}
     assert attempts_within(bench, 3600.0) == []
