@@ -13,7 +13,8 @@ from gossipd.core.serf import queues, state_sync
 from gossipd.core.serf.event_history import EventHistory
 from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Roster
-from gossipd.core.serf.snapshot import Snapshot, SnapshotParser
+from gossipd.core.serf.snapshot import Snapshot
+from gossipd.core.serf.snapshot_format import SnapshotParser
 from gossipd.daemon.readiness import ViewReadiness
 from tests.sim.histories import checker
 from tests.sim.histories.checker import check_history

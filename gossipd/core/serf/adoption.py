@@ -16,7 +16,8 @@ from gossipd.core.serf.members.address_change import AddressChange
 from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.queries.keys import Keys
-from gossipd.core.serf.snapshot import RestoredState, Snapshot
+from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.serf.user_events import JoinEventBuffer, UserEvents
 from gossipd.core.swim.memberlist import Memberlist
 

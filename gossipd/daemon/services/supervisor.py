@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from gossipd.config.schema import Config
-from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.services.troubles import Explanation
 from gossipd.daemon.engine import Engine

@@ -11,7 +11,8 @@ from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER
 from gossipd.core.serf import coalesce
 from gossipd.core.serf.coalesce import HELD_MEMBERS_MAX, PRESENT, MemberCoalescer, UserCoalescer
 from gossipd.core.serf.members.roster import ALIVE, FAILED, Change
-from gossipd.core.serf.snapshot import RestoredState, Snapshot
+from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.serf.timers import Timer, Timers
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.table import Member

@@ -9,7 +9,7 @@ from gossipd.core.events import UserEvent
 from gossipd.core.serf.event_history import SEEN_MAX, UNSENT_MAX
 from gossipd.core.serf.members.departures import PRUNED_MAX, Prune
 from gossipd.core.serf.messages import EventSlot, PushPullState, UserEventMessage, decode, encode_push_pull
-from gossipd.core.serf.snapshot import SnapshotParser
+from gossipd.core.serf.snapshot_format import SnapshotParser
 from gossipd.core.serf.user_events import DATED_S
 from tests.support.serf import SOURCE, SerfBench, replay
 

@@ -20,7 +20,7 @@ from gossipd.core.serf.messages import (
     encode_push_pull,
     encode_user_event,
 )
-from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.timers import Timers
 from gossipd.core.serf.user_events import HELD_MAX, HELD_S, RING_BYTES_MAX
 from gossipd.errors import CommandError, WireError

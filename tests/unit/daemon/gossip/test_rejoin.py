@@ -12,7 +12,7 @@ import trio
 from gossipd.config.schema import Config, DiscoverySection
 from gossipd.core.addresses import Address
 from gossipd.core.mdns.links import Link
-from gossipd.core.serf.snapshot import RestoredState
+from gossipd.core.serf.restored_state import RestoredState
 from gossipd.daemon.discovery.mdns import MdnsDriver
 from tests.support.memory import MemoryNetwork
 from tests.support.serf import broken
