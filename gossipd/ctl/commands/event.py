@@ -23,6 +23,6 @@ def run(arguments: Arguments) -> int:
         client.send_event(name, payload, coalesce=not arguments.flag("no_coalesce"))
         with suppress(ClientError):  # The event is accepted, and its handler may have stopped the daemon.
             if DaemonState(client.stats()).has_unsent_events:
-                warn("this node has not found its cluster yet: the other members get the event once it has")
+                warn("this node has not found its cluster yet: the event is waiting, and no other member has it")
     show(arguments, {"name": name}, f"event '{printable(name)}' sent\n")
     return Exit.OK

@@ -133,6 +133,7 @@ def _fetch_members(arguments: Arguments, text: str) -> tuple[list[Member], list[
 def keep_listed(text: str, selected: list[Member], everyone: list[Member]) -> None:
     """Mark the departed members that `text` still lists as alive, because they may be booting with this machine."""
     words, addresses = _words_and_addresses(text)
+    named = _names_in(words, {member.name for member in everyone})
     live = [member for member in everyone if member.status not in GONE]
     live_hosts = {member.host for member in live}
     live_addresses = {member.address for member in live}
@@ -141,8 +142,8 @@ def keep_listed(text: str, selected: list[Member], everyone: list[Member]) -> No
     def is_listed(member: Member) -> bool:
         """Prefer the address, because a name such as `web` may be a word of the template."""
         if not has_addresses:
-            return member.name in words
-        return member.host in addresses and (member.host not in live_hosts or member.name in words)
+            return member.name in named
+        return member.host in addresses and (member.host not in live_hosts or member.name in named)
 
     # A member that has a SWIM state has departed since the daemon started.
     departed = [one for one in selected if one.status in GONE and not one.state and one.address not in live_addresses]
@@ -167,6 +168,13 @@ def members_in_text(text: str, members: list[Member]) -> set[str]:
     """Return the names of the `members` whose name or IP address appears as a word in `text`."""
     words, addresses = _words_and_addresses(text)
     return {member.name for member in members if member.name in words or member.host in addresses}
+
+
+def _names_in(words: set[str], names: set[str]) -> set[str]:
+    """Return the `names` that are among the `words`, or are parts of them as in `srv-web1` or `web1.example.com`."""
+    longest_first = "|".join(map(re.escape, sorted(names, key=len, reverse=True)))
+    parts = re.findall(rf"(?<![^\W_])(?:{longest_first})(?![^\W_])", " ".join(words - names))
+    return names & words.union(parts)
 
 
 def _words_and_addresses(text: str) -> tuple[set[str], set[str]]:

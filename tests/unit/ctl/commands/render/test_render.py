@@ -63,6 +63,9 @@ def test_failed_members_that_outnumber_the_live_ones_stay_only_if_they_failed_to
         ("10.0.0.1 10.0.0.2", "10.0.0.1", 1, "left", "left"),
         ("[fd00::1]:80", "fd00::1", 1, "", "alive"),
         ("web db", "10.0.0.1", 1, "", "alive"),
+        ("web.example.com:80", "10.0.0.1", 1, "", "alive"),
+        ("srv-web_80", "10.0.0.1", 1, "", "alive"),
+        ("web2 cobweb web-b.example.com", "10.0.0.1", 1, "", "left"),
         ("db 10.0.0.2", "10.0.0.2", 2, "", "left"),
         ("web 10.0.0.2", "10.0.0.2", 2, "", "alive"),
         ("web 10.0.0.2", "10.0.0.2", 1, "", "left"),
@@ -72,6 +75,7 @@ def test_only_a_member_from_before_the_start_that_the_file_lists_is_kept(text, h
     members = [
         SimpleNamespace(name="web", host=host, address=(host, port), status="left", state=state),
         SimpleNamespace(name="db", host="10.0.0.2", address=("10.0.0.2", 1), status="alive", state="alive"),
+        SimpleNamespace(name="web-b", host="10.0.0.3", address=("10.0.0.3", 1), status="alive", state="alive"),
     ]
     keep_listed(text, members, members)
     assert members[0].status == status
