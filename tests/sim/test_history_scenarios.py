@@ -171,6 +171,7 @@ def test_a_known_fault_is_fixed_and_the_checker_notices_its_return(monkeypatch, 
         "kill x; wait 30; start b",
         "new a b c; wait 5; event a; drain b; stop c; wait 1; cut a; start a",
         "new a b c; wait 5; split c; wait 20; new d e f; wait 5; move f; event e",
+        "new a b c; stop a; leave b; split c; replace a d; reinstall b; restart d; wait 5; event d; wait 3; kill b",
     ],
     ids=[
         "a cluster of one",
@@ -180,6 +181,7 @@ def test_a_known_fault_is_fixed_and_the_checker_notices_its_return(monkeypatch, 
         "an old forget",
         "a leave that handlers have not seen",
         "a seed that hangs",
+        "a node that is dialled while its seed hangs",
     ],
 )
 def test_a_history_ends_right(history):
