@@ -96,12 +96,15 @@ class StateSync:
         self._merge_clocks(state, dialled_by, now, out)
         self._merge_intents(state, now, out)
         ignore_old = join and self._local_node.joins_without_replay > 0
-        if ignore_old and self._events.has_found_cluster and not self._local_node.is_asked_to_join(replay=False):
-            # This node is a member already, although the attempt at another seed may hang for seconds.
+        if ignore_old and self.has_joined():
             ignore_old = False
             self._events.note_join(state)
         self._events.replay(state, ignore_old, now, out)
         return state
+
+    def has_joined(self) -> bool:
+        """Return True if this node is a member, whoever has dialled. Its attempts at other seeds may still hang."""
+        return self._events.has_found_cluster and not self._local_node.is_asked_to_join(replay=False)
 
     def _merge_clocks(self, state: PushPullState, dialled_by: Address | None, now: float, out: list[Effect]) -> None:
         """Advance the three clocks to the peer's. If a peer that dialled this node is far ahead, dial it back."""

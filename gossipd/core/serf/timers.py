@@ -68,6 +68,8 @@ class Timer(IntEnum):  # The packet path looks timers up, and an IntEnum hashes 
     # rejoin.py
     REJOIN_ATTEMPT = auto()
     """Try to join one address of a source. Subject: the `AddressSource`."""
+    REJOIN_RECHECK = auto()
+    """A node that responded to an attempt has had time to leave. Subject: the `AddressSource` and the address."""
     REJOIN_PING = auto()
     """Ping the known addresses while this node is alone. Periodic."""
 

@@ -148,7 +148,7 @@ def test_a_member_that_was_down_gets_what_it_has_missed_from_the_first_that_it_j
     delivered = []
     for slot in EventSlot(7, [("missed", None)]), EventSlot(9, [("of another cluster", None)]):
         bench.run_command(Join([("127.0.47.8", 7946)]))
-        history = encode_push_pull(PushPullState(1, {}, [], slot.ltime + 1, 1, [slot]))
+        history = encode_push_pull(PushPullState(1, {"a": 0}, [], slot.ltime + 1, 1, [slot]))
         bench.serf.merge_remote_state(history, True, bench.now, bench.out)
         delivered += bench.take_summaries()
     assert delivered == expected

@@ -11,6 +11,7 @@ from gossipd.core.effects import DEBUG, INFO, WARNING, Notice, Reply
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.serf.members.departures import MISSING_KEPT_S
 from gossipd.core.serf.members.rejoin import FIRST_PAUSE_S, PING_PAUSE_S, PINGS_PER_ROUND, SHARED_AFTER_S, AddressSource
+from gossipd.core.serf.members.roster import LEAVING_MAX_S
 from gossipd.core.serf.messages import (
     EventSlot,
     JoinIntent,
@@ -239,6 +240,19 @@ def test_the_first_contact_is_a_join_with_an_intent():
     finish_join(bench, 1)
     bench.run_until(bench.now + 1.0)
     assert len(bench.drain_broadcasts()) == 1 and notices(bench, INFO) == ["joined seed=x address=10.0.0.2:7946"]
+
+
+def test_an_address_whose_node_is_not_listed_there_is_tried_once_more():
+    bench, seed = SerfBench(), AddressSource("joined seed=x")
+    bench.member_joins("a")
+    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    bench.run_until(bench.now)
+    for next_attempt in B, None:
+        finish_join(bench, 1)
+        bench.run_until(bench.now + LEAVING_MAX_S - 1)
+        assert seed.current_attempt is None
+        bench.run_until(bench.now + 2)
+        assert seed.current_attempt == next_attempt
 
 
 def test_a_translated_address_counts_as_occupied_until_a_member_departs():
