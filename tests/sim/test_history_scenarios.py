@@ -188,6 +188,31 @@ def test_a_history_ends_right(history):
     assert check_history(history)["2 runs once"] >= 2
 
 
+# Random histories found these. Most depend on the timing that their seed gives them.
+RACES = {
+    "a seed responds while it leaves": ("new a; stop a; new b c; start a", 9203379),
+    "the first peer after a restart is leaving": (
+        "new a b c; wait 12; stop b; stop c; wait 12; stop a; start b; wait 0.3; split b; wait 70; start c; event c",
+        9203139,
+    ),
+    "the leave message of an address change is late": (
+        "new a b c d e f; wait 35; move d; pause a 5; wait 5; cut d",
+        9201275,
+    ),
+    "a reinstalled node is only dialled": (
+        "new a b c; wait 6; stop a; wait 15; kill b; wait 0.3; new d; wait 70; stop c; wait 1; new e; reinstall c; "
+        "wait 15; replace b f; wait 5; kill c; stop d",
+        9200513,
+    ),
+    "gossip about a drain misses a member": ("new a b c d e f g h; wait 3; skip 100; wait 5; drain d", 9204138),
+}
+
+
+@pytest.mark.parametrize("race", RACES)
+def test_a_race_ends_right(race):
+    assert check_history(*RACES[race])["1 members"]
+
+
 @pytest.mark.slow
 def test_a_failure_is_shrunk_and_can_be_pasted_into_a_test(monkeypatch):
     steps = "new a; tag a; new b; wait 5; query a; event b; wait 5; drain b; kill a; wait 8; reinstall a; tag b"

@@ -155,6 +155,9 @@ class Fleet:
         machine.status = status
         self._model.faults.append(now)
         for message in self._model.messages.values():
+            wait_just_ended = max(message.sent_at, now - SAVE_S) <= machine.found_at <= now
+            if message.sender is machine and wait_just_ended and not is_saved:
+                message.is_still_saved = True
             # Only an event that still waits for its sender to find the cluster outlives the process.
             if machine.found_at < inf or not machine.seeds or self._world.hosts[machine.name].exchanges:
                 message.holders.discard(machine)
@@ -203,6 +206,10 @@ class Fleet:
         """Drain a machine, or undo that."""
         for machine in self._up(name):
             self._set_tag(machine, "drain", "no" if machine.is_drained else "yes")
+            if machine.is_drained:
+                self._processes[name].begin_drain(machine.service)
+            else:
+                self._announce_health(machine)
 
     def _set_tag(self, machine: Machine, key: str, value: str) -> None:
         machine.tags[key] = value
@@ -214,8 +221,11 @@ class Fleet:
         for machine in self._up(name):
             machine.is_healthy = not machine.is_healthy
             machine.changed_at = self._world.now
-            announce = self._processes[name].node.serf.local_node.set_service_states
-            self._world.run_in_core(self._world.hosts[name], partial(announce, service_tag(machine)))
+            self._announce_health(machine)
+
+    def _announce_health(self, machine: Machine) -> None:
+        announce = self._processes[machine.name].node.serf.local_node.set_service_states
+        self._world.run_in_core(self._world.hosts[machine.name], partial(announce, service_tag(machine)))
 
     # Events and queries
 
@@ -227,7 +237,7 @@ class Fleet:
 
     def _send(self, name: str, command: SendEvent | StartQuery) -> None:
         for machine in self._up(name):
-            message = self._model.messages[command.name] = Message(command.name, self._world.now)
+            message = self._model.messages[command.name] = Message(command.name, self._world.now, machine)
             with suppress(CommandError):
                 self._world.command(name, command)
                 message.due = self.promises.audience(machine, must_stay=True)
@@ -242,6 +252,9 @@ class Fleet:
         if isinstance(event, MemberEvent):
             if machine.found_at == inf and process.node.live_addresses():
                 machine.found_at = self._world.now
+                for message in self._model.messages.values():
+                    if message.sender is machine and message.is_still_saved:
+                        message.may_repeat |= bool(set(self._model.running()) - {machine, *message.holders})
                 if machine.status != "alive":
                     for message in self._model.messages.values():
                         message.holders.discard(machine)

@@ -51,6 +51,9 @@ class Message:
 
     name: str
     sent_at: float
+    sender: Machine
+    is_still_saved: bool = False  # The sender crashed just after the event's wait had ended.
+    may_repeat: bool = False  # It then found its cluster again while a machine lacked the event.
     runs: dict[Machine, float] = field(default_factory=dict)  # When it ran on each machine.
     due: set[Machine] = field(default_factory=set)  # Those that were in touch with the sender while it spread.
     holders: set[Machine] = field(default_factory=set)  # Those that can still pass it on.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from types import SimpleNamespace
 
 from gossipd.client.records import Member
@@ -9,6 +10,7 @@ from gossipd.config.sections import DnsSection
 from gossipd.core.addresses import unpack_ip
 from gossipd.core.dns.messages import A
 from gossipd.core.serf.members.rejoin import AddressSource
+from gossipd.core.services.announcer import Announcer
 from gossipd.ctl.commands.render.selection import choose_members, keep_listed
 from gossipd.ctl.commands.render.service import providers_of, used_instances
 from gossipd.daemon.dns.view import CurrentZones
@@ -20,7 +22,7 @@ from gossipd.daemon.state.snapshot import CLOCKS_S
 from gossipd.model.troubles import traits_of
 from tests.sim.host import Host
 from tests.sim.recorders import write_snapshot
-from tests.sim.world import World
+from tests.sim.world import RUNNING, World
 
 
 class Process:
@@ -37,7 +39,10 @@ class Process:
         self.seeds = {name: AddressSource(f"joined seed={name}") for name in seeds}
         self.files = files
         self.node.set_seed_check(lambda: bool(seeds))
+        self._world = world
         self._host = host
+        serf = self.node.serf
+        self._announcer = Announcer(serf.local_node, self.node.member_count, serf.update_rate.is_busy, world.rng)
         self._readiness = ViewReadiness(self, self.node.may_have_cluster)
         catalog = CurrentCatalog(self)
         self._zones = CurrentZones(self, catalog, self._readiness, DnsSection(domain="test"))
@@ -54,6 +59,18 @@ class Process:
     def save_if_due(self) -> None:
         if self.node.serf.snapshot.urgent_version > self._saved_version or self.clock() >= self._saved_at + CLOCKS_S:
             self.save()
+
+    def begin_drain(self, service: str) -> None:
+        """Discard the service's health and repeat the broadcast, as the daemon does when it sees a drain."""
+        self._announcer.replace(self.node.serf.local_node.managed_tags)
+        self._announcer.reset(service, self.clock())
+        self._announce()
+
+    def _announce(self) -> None:
+        if self._host.core is self.node and self._host.state is RUNNING:
+            self._world.run_in_core(self._host, self._announcer.advance)
+            if self._announcer.next_deadline() < inf:
+                self._world.at(self._announcer.next_deadline(), self._announce)
 
     def render(self) -> None:
         """Update the files as `gossipctl render --service` would, unless they have to wait."""

@@ -180,11 +180,16 @@ class Promises:
         if name in model.displaced:
             allowed.setdefault("left", "its address was reused")
             allowed.setdefault("", "its address was reused")
+            if not any(status_at(self._world.hosts[one.name], name) for one in witnesses):
+                allowed.setdefault("failed", "its address was reused")
         return allowed
 
     # 2. Events
 
     def check_run(self, message: Message, machine: Machine) -> None:
+        if message.may_repeat and machine in message.runs:
+            self._excuse("2 runs once", "its sender crashed as its wait ended")
+            return
         self._expect("2 runs once", machine not in message.runs, f"{message.name} runs twice on {machine.name}")
         if message.sent_at < machine.created_at <= self._spread_until(message):
             self._excuse("2 not before creation", "it was still on its way")
