@@ -76,6 +76,7 @@ class Fleet:
             if machine.has_retired:
                 former = machine
                 machine = Machine(former.name, former.ip, self._world.now, former.seeds, former.tags)
+            self.promises.review_start(machine)
             self._boot(machine, self._processes[machine.name].files)
             self._resolve_seeds(machine.name)
 
@@ -137,6 +138,7 @@ class Fleet:
             self._world.leave(machine.name, returns)
 
     def leave(self, name: str) -> None:
+        self._model.ever_retired.update(machine.name for machine in self._up(name))
         self.stop(name, returns=False)
 
     def kill(self, *names: str) -> None:

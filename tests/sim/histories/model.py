@@ -74,6 +74,7 @@ class Model:
     # For each loss of state and each forget, the machines that knew the name, until it has been in touch with one.
     unmet: dict[str, list[set[Machine]]] = field(default_factory=dict)
     ever_left: set[str] = field(default_factory=set)  # A change of address counts as a leave.
+    ever_retired: set[str] = field(default_factory=set)
     displaced: set[str] = field(default_factory=set)  # The names whose address another machine has taken.
     cut_off: tuple[str, ...] = ()  # One side of the partition.
     is_lossy: bool = False

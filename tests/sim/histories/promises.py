@@ -197,6 +197,15 @@ class Promises:
             text = f"{message.name} runs on {machine.name}, which is {machine.created_at - message.sent_at:.1f} s newer"
             self._expect("2 not before creation", machine.created_at <= message.sent_at, text)
 
+    def review_start(self, machine: Machine) -> None:
+        """Let a machine join as a new member if it has dropped all others, and the model gives it reason to."""
+        model = self._model
+        recent = {name for name, at in machine.met.items() if self._world.now < at + LISTED_S}
+        expected = recent - model.ever_retired - model.displaced - set(model.forgotten_at)
+        if machine.met and not expected and not replay(self._world.hosts[machine.name].disk).peers(machine.name):
+            self._excuse("2 delivered", "it has dropped all members")
+            machine.joined_at = inf
+
     def _spread_until(self, message: Message) -> float:
         """Return until when a message may seem new, because it was on the network or in a paused process."""
         paused_s = sum(length for start, length in self._model.delays if start + length >= message.sent_at)
