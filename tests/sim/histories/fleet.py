@@ -138,7 +138,7 @@ class Fleet:
             self._world.leave(machine.name, returns)
 
     def leave(self, name: str) -> None:
-        self._model.ever_retired.update(machine.name for machine in self._up(name))
+        self._model.retired_at |= {machine.name: self._world.now for machine in self._up(name)}
         self.stop(name, returns=False)
 
     def kill(self, *names: str) -> None:
@@ -159,7 +159,7 @@ class Fleet:
         for message in self._model.messages.values():
             wait_just_ended = max(message.sent_at, now - SAVE_S) <= machine.found_at <= now
             if message.sender is machine and wait_just_ended and not is_saved:
-                message.is_still_saved = True
+                message.is_still_saved = message.name.startswith("event")
             # Only an event that still waits for its sender to find the cluster outlives the process.
             if machine.found_at < inf or not machine.seeds or self._world.hosts[machine.name].exchanges:
                 message.holders.discard(machine)
@@ -254,9 +254,7 @@ class Fleet:
         if isinstance(event, MemberEvent):
             if machine.found_at == inf and process.node.live_addresses():
                 machine.found_at = self._world.now
-                for message in self._model.messages.values():
-                    if message.sender is machine and message.is_still_saved:
-                        message.may_repeat |= bool(set(self._model.running()) - {machine, *message.holders})
+                self.promises.review_first_contact(machine)
                 if machine.status != "alive":
                     for message in self._model.messages.values():
                         message.holders.discard(machine)

@@ -53,7 +53,7 @@ class Message:
     sent_at: float
     sender: Machine
     is_still_saved: bool = False  # The sender crashed just after the event's wait had ended.
-    may_repeat: bool = False  # It then found its cluster again while a machine lacked the event.
+    may_repeat: set[Machine] = field(default_factory=set)  # Those that may run it once more for that reason.
     runs: dict[Machine, float] = field(default_factory=dict)  # When it ran on each machine.
     due: set[Machine] = field(default_factory=set)  # Those that were in touch with the sender while it spread.
     holders: set[Machine] = field(default_factory=set)  # Those that can still pass it on.
@@ -74,7 +74,7 @@ class Model:
     # For each loss of state and each forget, the machines that knew the name, until it has been in touch with one.
     unmet: dict[str, list[set[Machine]]] = field(default_factory=dict)
     ever_left: set[str] = field(default_factory=set)  # A change of address counts as a leave.
-    ever_retired: set[str] = field(default_factory=set)
+    retired_at: dict[str, float] = field(default_factory=dict)  # When each name last left for good.
     displaced: set[str] = field(default_factory=set)  # The names whose address another machine has taken.
     cut_off: tuple[str, ...] = ()  # One side of the partition.
     is_lossy: bool = False

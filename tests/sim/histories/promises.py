@@ -187,7 +187,8 @@ class Promises:
     # 2. Events
 
     def check_run(self, message: Message, machine: Machine) -> None:
-        if message.may_repeat and machine in message.runs:
+        if machine in message.may_repeat and machine in message.runs:
+            message.may_repeat.remove(machine)
             self._excuse("2 runs once", "its sender crashed as its wait ended")
             return
         self._expect("2 runs once", machine not in message.runs, f"{message.name} runs twice on {machine.name}")
@@ -200,11 +201,25 @@ class Promises:
     def review_start(self, machine: Machine) -> None:
         """Let a machine join as a new member if it has dropped all others, and the model gives it reason to."""
         model = self._model
-        recent = {name for name, at in machine.met.items() if self._world.now < at + LISTED_S}
-        expected = recent - model.ever_retired - model.displaced - set(model.forgotten_at)
+        oldest = self._world.now - LISTED_S
+        expected = {
+            name
+            for name, at in machine.met.items()
+            if at > max(oldest, model.retired_at.get(name, -inf), model.forgotten_at.get(name, -inf))
+        } - model.displaced
         if machine.met and not expected and not replay(self._world.hosts[machine.name].disk).peers(machine.name):
             self._excuse("2 delivered", "it has dropped all members")
             machine.joined_at = inf
+
+    def review_first_contact(self, sender: Machine) -> None:
+        """Allow one repeat of an event that a crash has left in the snapshot, if the first contact may lack it."""
+        machines, host = self._model.machines.values(), self._world.hosts[sender.name]
+        found = {one for one in machines if one is not sender and status_at(host, one.name) in ("alive", "leaving")}
+        for message in self._model.messages.values():
+            if message.sender is sender and message.is_still_saved:
+                message.is_still_saved = False
+                if found - message.holders:
+                    message.may_repeat = set(machines)
 
     def _spread_until(self, message: Message) -> float:
         """Return until when a message may seem new, because it was on the network or in a paused process."""

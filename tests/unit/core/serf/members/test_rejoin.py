@@ -253,6 +253,7 @@ def test_an_address_whose_node_is_not_listed_there_is_tried_once_more():
         assert seed.current_attempt is None
         bench.run_until(bench.now + 2)
         assert seed.current_attempt == next_attempt
+    assert not seed.addresses[B].is_recheck  # The attempt after the next departure is checked again too.
 
 
 def test_a_translated_address_counts_as_occupied_until_a_member_departs():
