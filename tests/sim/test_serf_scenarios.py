@@ -132,7 +132,8 @@ def test_the_winner_of_a_name_makes_the_loser_vote_even_if_packets_are_lost(seed
 @pytest.mark.slow
 def test_without_a_challenge_the_loser_would_keep_the_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gossipd.core.serf.members.name_conflict.CHALLENGES_BURST", 0)
-    assert play("namesakes-told", Settings()).problems == ["the rival is still there"]
+    # Packet loss can cause a push/pull, in which the loser would see the conflict by itself.
+    assert play("namesakes-told", Settings(loss=0.0)).problems == ["the rival is still there"]
 
 
 def test_forged_messages_do_not_end_a_namesake_in_another_cluster() -> None:
