@@ -41,6 +41,7 @@ class Certificate(NamedTuple):
     valid_before: int
     critical_options: list[str]  # only their names
     authority: bytes
+    signature_algorithm: str = ""  # that of the authority's signature, such as "rsa-sha2-512"
 
 
 class _Reader:
@@ -88,10 +89,10 @@ def parse_certificate(blob: bytes) -> Certificate | None:
             critical_options=reader.texts()[::2],
             authority=b"",
         )
-        _extensions, _reserved, authority, _signature = (reader.field() for _ in range(4))
+        _extensions, _reserved, authority, signature = (reader.field() for _ in range(4))
     except (KeyError, ValueError):
         return None
-    return None if reader.rest else certificate._replace(authority=authority)
+    return None if reader.rest else certificate._replace(authority=authority, signature_algorithm=type_of(signature))
 
 
 def split_field(data: bytes) -> tuple[bytes, bytes]:

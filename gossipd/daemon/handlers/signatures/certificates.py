@@ -1,7 +1,7 @@
 """Finds the authority and the principal under which ssh-keygen is to verify a certificate.
 
-ssh-keygen ignores critical options, so they are refused here. It repeats the other checks, but hardly says why one has
-failed.
+ssh-keygen ignores critical options and accepts an authority's SHA-1 signature, so both are refused here. It repeats the
+other checks, but hardly says why one has failed.
 """
 
 from __future__ import annotations
@@ -10,9 +10,11 @@ from fnmatch import fnmatchcase
 
 from gossipd.daemon.handlers.signatures.claim import Refused
 from gossipd.daemon.handlers.signatures.signers_file import Signer, SignersFile, clean_comment
-from gossipd.model.ssh_keys import Certificate, key_fingerprint
+from gossipd.model.ssh_keys import Certificate, key_fingerprint, type_of
 from gossipd.model.statement import quoted
 from gossipd.text import format_duration
+
+_RSA_ALGORITHMS = ("rsa-sha2-256", "rsa-sha2-512")  # sshd's default CASignatureAlgorithms has only these for RSA.
 
 
 def certified_signers(certificate: Certificate, file: SignersFile, wall_time: float) -> list[Signer]:
@@ -50,6 +52,11 @@ def _find_defect(certificate: Certificate, wall_time: float) -> str:
     """Return why a certificate cannot sign for any principal, or ""."""
     if not certificate.is_for_user:
         return "is for a host, not for a user"
+    if type_of(certificate.authority) == "ssh-rsa" and certificate.signature_algorithm not in _RSA_ALGORITHMS:
+        return (
+            "was signed by its authority with SHA-1 (ssh-rsa), which is insecure; "
+            "have it issued again with ssh-keygen -s CA_KEY -t rsa-sha2-512"
+        )
     if certificate.critical_options:
         return f"has critical options, which only sshd can enforce: {quoted(','.join(certificate.critical_options))}"
     if wall_time >= certificate.valid_before:

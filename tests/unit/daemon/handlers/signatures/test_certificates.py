@@ -155,3 +155,20 @@ async def test_a_line_for_another_namespace_does_not_hide_a_later_one(machine):
     certificate = certify(machine, line=f'bob cert-authority,namespaces="git" {a_key("ca").line}admins cert-authority')
     async with machine.daemon(False) as daemon:
         assert await daemon.ask(WHO, certificate.sign(WHO)) == RAN
+
+
+@in_real_time
+async def test_an_rsa_authority_must_sign_with_sha2(machine):
+    certificate = certify(machine)
+    authority = a_key("ca", "rsa")
+    machine.signers.write_text(f"admins cert-authority {authority.line}")
+
+    def signature(algorithm):
+        ssh_keygen("-s", authority.path, "-t", algorithm, "-Ibob@corp", "-nadmins", f"{machine.directory}/bob.pub")
+        return certificate.sign(WHO)
+
+    async with machine.daemon(True) as daemon:
+        refusal = await daemon.refusal(WHO, signature("ssh-rsa"))
+        assert "SHA-1" in refusal and "-t rsa-sha2-512" in refusal
+        for algorithm in ("rsa-sha2-256", "rsa-sha2-512"):
+            assert await daemon.ask(WHO, signature(algorithm)) == RAN
