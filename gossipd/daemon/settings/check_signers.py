@@ -80,13 +80,15 @@ def _file_warnings(path: str, for_service: bool) -> Iterator[str]:
 
 def _revocation_warnings(path: str, for_service: bool) -> Iterator[str]:
     """Yield what is wrong with a revocation list. Each text begins with the path."""
+    warnings: list[str] = []
     try:
-        read_revocations(path, find_ssh_keygen())
+        read_revocations(path, find_ssh_keygen(), warnings.append)
     except ConfigError as error:
         yield f"{error}; its handlers will not run"
     except CannotVerify:
         pass  # There is a warning about ssh-keygen already.
     else:
+        yield from warnings
         yield from _owner_warnings(path, for_service)
 
 

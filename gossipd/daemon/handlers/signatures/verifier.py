@@ -62,6 +62,7 @@ class Verifier:
         self._wall_clock = wall_clock
         self._used = UsedSignatures(state_file("signatures"))
         self._turn = trio.Lock()
+        self._warnings: dict[str, list[str]] = {}  # By file of signers, so that each is logged once while it applies.
 
     def verify_setup(self, path: str) -> tuple[SignersFile, bytes]:
         """Return the signers in the file `path`, and their revocation list. This blocks.
@@ -70,6 +71,7 @@ class Verifier:
         """
         ssh_keygen = find_ssh_keygen()
         revocations = b""
+        warnings: list[str] = []
         try:
             if self._trusts_only_root:
                 verify_owner(path)
@@ -78,9 +80,13 @@ class Verifier:
             if list_path := revocations_path(path):
                 if self._trusts_only_root:
                     verify_owner(list_path)
-                revocations = read_revocations(list_path, ssh_keygen)
+                revocations = read_revocations(list_path, ssh_keygen, warnings.append)
         except ConfigError as error:
             raise CannotVerify(f"the signers cannot be used: {error}") from None
+        for warning in warnings:
+            if warning not in self._warnings.get(path, ()):
+                log.warning("signers %s", warning)
+        self._warnings[path] = warnings
         self._used.verify_storage()
         if self._trusts_only_root:
             try:

@@ -172,3 +172,39 @@ async def test_an_rsa_authority_must_sign_with_sha2(machine):
         assert "SHA-1" in refusal and "-t rsa-sha2-512" in refusal
         for algorithm in ("rsa-sha2-256", "rsa-sha2-512"):
             assert await daemon.ask(WHO, signature(algorithm)) == RAN
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("# gone{bob}\n", "{fingerprint} is NOT revoked"),
+        ("# gone: {cert}\n", "{fingerprint} is NOT revoked"),
+        ("# ssh-keys{bob}\n", "{fingerprint} is NOT revoked"),
+        ("########{bob}\n", "{fingerprint} is NOT revoked"),
+        ("# {eve}{bob}\n", "{fingerprint} is NOT revoked"),
+        ("# {bare}{bob}\n", "{fingerprint} is NOT revoked"),
+        ("{bare}{bob}\n", "is not a complete public key"),
+        ("{eve}\n# gone", ":2: this comment has no line break"),
+        ("# {bob}\n#{eve}\r\n ## {cert}\n", ""),
+        ("# gone{bob}\n{bob}", ""),
+        ("{eve} # gone{bob}\n", ""),
+        ("# such as ssh-ed25519 AAAAC3...\n", ""),
+    ],
+)
+def test_the_check_warns_of_a_comment_that_swallows_a_revocation(machine, text, expected):
+    keys = {name: a_key(name).line.strip() for name in ("bob", "eve")}
+    keys |= {"bare": keys["eve"].removesuffix(" eve"), "cert": Path(certify(machine).path).read_text().strip()}
+    machine.write(machine.directory / "signers.revoked", text.format(**keys))
+    warnings = SignersCheck([Handler((), "x", signers=str(machine.signers))], True).warnings
+    assert len(warnings) == bool(expected)
+    assert expected.format(fingerprint=a_key("bob").fingerprint) in "".join(warnings)
+
+
+@pytest.mark.parametrize("with_service", [False, True])
+@in_real_time
+async def test_a_swallowed_revocation_is_logged_once_and_refuses_nothing(machine, with_service, caplog):
+    async with machine.daemon(with_service) as daemon:
+        machine.write(machine.directory / "signers.revoked", f"# gone{a_key().line}")
+        for _ in range(2):
+            assert await daemon.ask(WHO, a_key().sign(WHO)) == (0, "alice\n")
+    assert caplog.text.count(f"{a_key().fingerprint} is NOT revoked") == 1
