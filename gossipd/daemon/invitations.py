@@ -255,6 +255,8 @@ class InvitationCommands:
         if required and (refusal := node.config.swim.refusal(grant.cluster)):
             raise CommandError(f"cannot join {format_address(inviter)}: {refusal}")
         cluster = required if ("network", "cluster") in config.explicit else grant.cluster
+        namesake = grant.namesake
+        former_peers = self._known_peers()
         self._learner.on_admitted(inviter, inviter_hosts)
         # A key rotation may be in progress without this node, so the keys are fetched again after the join.
         for attempt in range(ATTEMPTS_MAX):
@@ -276,8 +278,11 @@ class InvitationCommands:
         await self._snapshot.save(SAVE_TIMEOUT_S)  # From here on, the membership survives a power failure.
         udp_works = await self._any_acks_ping([inviter])
         await _require_listing(confirmation, udp_works)
+        # Machines have no identity but their names. One that returns has its old address, or remembers a member.
+        is_returning = namesake == format_address(node.address) or bool(former_peers & self._known_peers())
         result = {
             **self._membership_body(),
+            "Replaced": "" if is_returning else namesake,
             "Peer": format_address(inviter),
             "Udp": udp_works,
             "UnusedKey": self._unused_key_location(),
@@ -306,6 +311,11 @@ class InvitationCommands:
         node = self._engine.node
         return [member for member in node.members() if member.status == "alive" and member.name != node.name]
 
+    def _known_peers(self) -> set[tuple[str, Address]]:
+        """Return the names and addresses of the other members, whether they are alive or have departed."""
+        departed = {(entry.name, entry.address) for entry in self._engine.node.departures}
+        return departed | {(member.name, member.address) for member in self._other_members()}
+
     def _membership_body(self) -> dict[str, Any]:
         """Return the reply to `accept` for the current cluster, with default values for the remaining keys."""
         node = self._engine.node
@@ -318,6 +328,7 @@ class InvitationCommands:
             "Udp": True,
             "Kept": True,
             "UnusedKey": "",
+            "Replaced": "",
         }
 
     def _unused_key_location(self) -> str:

@@ -97,6 +97,7 @@ class InvitationGrant:
     cluster: str  # the cluster's name, or "" if it has none
     inviter_name: str  # the name of the inviting node
     keys: list[bytes] = field(repr=False)  # the primary key first; empty if the cluster is not encrypted
+    namesake: str = ""  # the HOST:PORT of the departed member that has the invitee's name, if there is one
 
 
 class Invitee:
@@ -128,7 +129,8 @@ class Invitee:
         cluster = take_str(fields, b"Cluster", CLUSTER_MAX)
         if cluster and cluster.split() != [cluster]:  # whitespace in the name could forge lines in the snapshot
             raise WireError(BAD_FIELD, "Cluster")
-        return InvitationGrant(cluster, take_str(fields, b"By", NAME_MAX), keys)
+        namesake = take_str(fields, b"Namesake", NAME_MAX)
+        return InvitationGrant(cluster, take_str(fields, b"By", NAME_MAX), keys, namesake)
 
 
 class Inviter:
@@ -158,8 +160,10 @@ class Inviter:
         """
         pair = KeyPair(self._entropy(32))
         key = derive_key(self._secret, pair.agree(request.key), _INFO + b"keys")
-        content = pack({"Cluster": grant.cluster, "By": grant.inviter_name, "Keys": grant.keys})
-        box = seal_once(key, content, _sha256(request.frame))
+        content = {"Cluster": grant.cluster, "By": grant.inviter_name, "Keys": grant.keys}
+        if grant.namesake:
+            content["Namesake"] = grant.namesake
+        box = seal_once(key, pack(content), _sha256(request.frame))
         return self._seal_reply({"Key": pair.public, "Box": box})
 
     def refuse(self, error: str) -> bytes:

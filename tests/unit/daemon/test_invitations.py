@@ -128,6 +128,7 @@ async def test_two_pasted_lines_make_three_machines_an_encrypted_cluster():
             "Udp": True,
             "Kept": False,
             "UnusedKey": "",
+            "Replaced": "",
         }
         assert (await three.accept(f" {made['Line'].upper()}\n"))["Members"] == 3
         await trio.sleep(5)

@@ -50,9 +50,15 @@ def _show_accepted(arguments: Arguments, accepted: Accepted) -> int:
             "already": accepted.already,
             "udp": accepted.udp,
             "kept": accepted.kept,
+            "replaced": accepted.replaced or None,
         },
         _accepted_summary(accepted) + "\n",
     )
+    if accepted.replaced:
+        warn(
+            f"this machine has taken over the name of the member at {printable(accepted.replaced)}, which has failed "
+            "or left. If that member will return, set another node.name on one of the two"
+        )
     if accepted.unused_key:
         warn(f"{accepted.unused_key} is no longer used: remove it from the settings, or its file from /etc/credstore")
     if not accepted.kept:

@@ -33,7 +33,7 @@ def test_the_json_of_accept_has_each_flag_under_its_own_key(ctl, daemon, flag, c
     flags = {name: name == flag for name in ("Encrypted", "Already", "Udp", "Kept")}
     daemon.backend.invitations.accepted |= flags | {"Cluster": cluster}
     expected = {"cluster": cluster or None, "members": 3} | {name.lower(): value for name, value in flags.items()}
-    assert json.loads(ctl("accept", LINE, "--json")[1]) == expected
+    assert json.loads(ctl("accept", LINE, "--json")[1]) == expected | {"replaced": None}
 
 
 @pytest.mark.parametrize(
