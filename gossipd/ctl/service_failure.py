@@ -23,6 +23,8 @@ def service_failure() -> CommandFailed | None:
     if unit.get("Result", "success") == "success":
         return None
     if lines := _last_errors(unit["ExecMainPID"], int(unit["ExecMainExitTimestampMonotonic"]) / 1e6):
+        if any(line.endswith(":") for line in lines):  # Commands to choose from must not be joined into one.
+            return CommandFailed(Exit.UNREACHABLE, f"gossipd has failed: {lines[0]}; see:", "journalctl -eu gossipd")
         return CommandFailed(Exit.UNREACHABLE, f"gossipd has failed: {'; '.join(lines)}")
     text = f"gossipd has failed ({unit['Result']}, status {unit['ExecMainStatus']})"
     if not may_read_system_journal():

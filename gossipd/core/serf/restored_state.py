@@ -43,6 +43,7 @@ class RestoredState:
     events: EventHistory | None = None  # Without it, all events up to `event_clock` count as run.
     status_ltimes: dict[str, int] = field(default_factory=dict)
     pruned: dict[str, Prune] = field(default_factory=dict)
+    key_fingerprint: str = ""  # The key with which the node encrypted, if it had one and recorded it.
 
     def with_plausible_clocks(self) -> RestoredState:
         """Return a shallow copy in which each clock that no cluster can have reached is reset to 0."""

@@ -12,6 +12,7 @@ This module does no I/O. The format is Serf's, with one entry per line:
 gossipd adds these lines, which Serf skips as comments:
 
     # node: NAME                The node whose history this is. The name is empty if the history is another node's.
+    # key: FINGERPRINT          The key with which the node encrypts.
     # failed: NAME HOST:PORT    A member failed or stopped for a while. It is retried after a restart, so that a cluster
                                 whose nodes stopped one after another comes together again.
     # left: NAME HOST:PORT      A member left for good. It is listed until it is reaped, but is not retried.
@@ -60,6 +61,7 @@ _EVENT_CLOCK = b"event-clock: "
 _QUERY_CLOCK = b"query-clock: "
 _LEAVE = b"leave"
 _NODE = b"# node: "
+_KEY = b"# key: "
 _FAILED = b"# failed: "
 _LEFT = b"# left: "
 _SINCE = b"# since: "
@@ -184,6 +186,8 @@ class SnapshotParser:
             self._parse_metadata(line.removeprefix(_STOPPED), into=self._stopped)
         elif line.startswith(_NODE):
             restored.node = to_text(line.removeprefix(_NODE))
+        elif line.startswith(_KEY):
+            restored.key_fingerprint = to_text(line.removeprefix(_KEY).strip())
         elif line.startswith(_CLUSTER):
             self._apply_cluster(to_text(line.removeprefix(_CLUSTER)))
         elif line == _INVITED:
@@ -309,6 +313,8 @@ def serialize(state: RestoredState, wall_offset_s: float, *, has_left: bool) -> 
     lines = []
     if state.node is not None:
         lines.append(_NODE + to_bytes(state.node))
+    if state.key_fingerprint:
+        lines.append(_KEY + to_bytes(state.key_fingerprint))
     if state.cluster:
         lines.append(_CLUSTER + to_bytes(state.cluster))
         if state.invited:

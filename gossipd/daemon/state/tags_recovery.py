@@ -16,6 +16,7 @@ from gossipd.daemon.health.faults import Fault
 from gossipd.model.advice import advise, command
 from gossipd.model.services.tags import (
     DRAIN_ALL,
+    ONCE_PREFIX,
     SERVICE_PREFIX,
     YES,
     ServiceState,
@@ -31,13 +32,21 @@ class EarlierRun(NamedTuple):
 
     has_happened: bool = False
     tags: Mapping[str, str] | None = None  # The node published these last. None means that they are unknown.
+    key_fingerprint: str = ""  # The node encrypted with this key.
 
     @classmethod
     def of(cls, restored: RestoredState, name: str) -> EarlierRun:
         meta = restored.tags.get(name)
         # A line with damage of its own yields no tags.
         tags = decode_tags(meta) if meta else None
-        return cls(restored.is_damaged or restored.node is not None, (tags or None) if restored.is_damaged else tags)
+        has_happened = restored.is_damaged or restored.node is not None
+        return cls(has_happened, (tags or None) if restored.is_damaged else tags, restored.key_fingerprint)
+
+
+def changed_by_clients(published: Mapping[str, str], configured: Mapping[str, str]) -> list[str]:
+    """Return the names of the tags that differ from the settings, except those that the daemon may have set itself."""
+    names = {name for name, _ in published.items() ^ configured.items()}
+    return sorted(name for name in names if not name.startswith((SERVICE_PREFIX, ONCE_PREFIX)))
 
 
 def is_drained(tags: Mapping[str, str]) -> bool:
@@ -46,7 +55,7 @@ def is_drained(tags: Mapping[str, str]) -> bool:
 
 
 def recover_tags(
-    config: Config, path: str, copy: Mapping[str, str] | None, is_blank: bool
+    config: Config, path: str, copy: Mapping[str, str] | None, is_blank: bool, damage: str = "was damaged"
 ) -> tuple[dict[str, str], Fault | None]:
     """Return the tags that replace those of the damaged file at `path`, and its fault unless it can just be rewritten.
 
@@ -73,4 +82,4 @@ def recover_tags(
         return tags, None
     else:
         advice = advise("any change of a tag rewrites the file; to see them, run:", command("gossipctl tags list"))
-    return tags, Fault(TroubleCause.DISK, f"{path} was damaged: {outcome}", advice)
+    return tags, Fault(TroubleCause.DISK, f"{path} {damage}: {outcome}", advice)
