@@ -9,10 +9,12 @@ so that conditions on the others keep their results.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
+from contextlib import suppress
 from typing import Any
 
 from gossipd.render.environment import PLAIN_WORD, MissingTag, MissingTagError, Record, Tags, Trace
+from gossipd.render.limits import RANGE_ITEMS_MAX, RangeTooLong
 
 PLACEHOLDERS = range(0xF0000, 0x110000)  # These are Unicode's planes for private use.
 _NAMES = None  # In place of a key, this stands for the names of the tags.
@@ -38,6 +40,22 @@ def _is_infinite_or_nan(text: str) -> bool:
         return not math.isfinite(float(text))
     except ValueError:
         return False
+
+
+def blame_for_range(
+    error: RangeTooLong, reads: list[tuple[Tags, str]], keys_in_line: Container[str]
+) -> tuple[str, str] | None:
+    """Return the member whose tag has made a range too long and the reason, or None.
+
+    The tag must reach the limit by itself, and either be a bound of the range or be read in the same line.
+    """
+    for tags, key in reversed(reads):
+        with suppress(ValueError, OverflowError):
+            text = tags.get(key, "")
+            number = int(text) if text.isdecimal() else int(float(text))
+            if abs(number) >= RANGE_ITEMS_MAX and (number in error.bounds or key in keys_in_line):
+                return tags.member_name, f'the tag "{key}" is too large: {error}'
+    return None
 
 
 def blame_for_unsafe(

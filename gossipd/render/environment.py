@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial, wraps
@@ -20,6 +21,7 @@ from jinja2 import nodes
 from jinja2.visitor import NodeTransformer
 
 from gossipd.client.blocking import ClientError
+from gossipd.render.limits import limited_range
 
 # Text that needs no quoting in any common configuration format.
 PLAIN_WORD = re.compile(r"[\w.:/@+,=~\[\]-]*", re.ASCII)
@@ -35,6 +37,9 @@ UNDEFINED_AWARE = ("default", "d", "defined", "undefined")
 # The position of the argument `case_sensitive` of `groupby`, counting the environment and the items.
 CASE_SENSITIVE_POSITION = 4
 
+READS_KEPT_MAX = 250_000  # Nested loops over the members read so many tags that a full record would exhaust the memory.
+QUOTED_CHARACTERS_MAX = 1024  # A message quotes this much of a printed text, which is more than any name or tag.
+
 NEEDS_SERVICE = "the field 'service' exists only with the option --service NAME of gossipctl render"
 
 # A member's JSON record, as docs/json.md describes it.
@@ -43,6 +48,10 @@ Record = dict[str, Any]
 
 class TemplateBug(ClientError, jinja2.TemplateRuntimeError):
     """An error in the template that leaving out members cannot fix."""
+
+
+class LimitExceeded(TemplateBug):
+    """The template has used too much time, memory or output. Each further attempt could cost as much."""
 
 
 class MissingTagError(jinja2.UndefinedError):
@@ -61,7 +70,8 @@ class Trace:
     error: Exception | None = None
     missing: dict[str, str] = field(default_factory=dict)  # A message for each member whose missing tag was printed.
     unsafe: dict[str, str] = field(default_factory=dict)  # A message for each printed text that is no plain word.
-    reads: list[tuple[Tags, str]] = field(default_factory=list)  # The tags that were looked up, in that order.
+    # The latest tags that were looked up, in that order.
+    reads: deque[tuple[Tags, str]] = field(default_factory=lambda: deque(maxlen=READS_KEPT_MAX))
 
 
 class Fields(dict[str, Any]):
@@ -189,6 +199,7 @@ class Environment(jinja2.Environment):
         self.trace = Trace()
         self.trees: dict[str, nodes.Template] = {}  # The syntax of each compiled file, by its path.
         self.policies["json.dumps_kwargs"] = {"sort_keys": True, "default": _missing_as_json}
+        self.globals["range"] = limited_range
         self.tests["reserved_host"] = _is_reserved_host
         self.filters["groupby"] = _case_sensitive(self.filters["groupby"])
         tables: list[dict[str, Any]] = [self.filters, self.tests]
@@ -204,7 +215,7 @@ class Environment(jinja2.Environment):
         does its own quoting can bypass this with `| safe` or `| tojson`.
         """
         if not hasattr(value, "__html__") and not PLAIN_WORD.fullmatch(text := str(value)):
-            message = f"{text!r} is not one plain word; if the text is trusted, add | safe"
+            message = f"{text[:QUOTED_CHARACTERS_MAX]!r} is not one plain word; if the text is trusted, add | safe"
             self.trace.unsafe.setdefault(text, _at_current_line(message))
         return value
 

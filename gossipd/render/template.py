@@ -13,8 +13,9 @@ from typing import NamedTuple
 import jinja2
 from jinja2 import nodes
 
-from gossipd.render.blame import blame_for_error, blame_for_unsafe
-from gossipd.render.environment import Environment, Fields, Missing, Record, Tags, TemplateBug, Trace
+from gossipd.render.blame import blame_for_error, blame_for_range, blame_for_unsafe
+from gossipd.render.environment import Environment, Fields, LimitExceeded, Missing, Record, Tags, TemplateBug, Trace
+from gossipd.render.limits import Overrun, RangeTooLong, join_output, run_limited
 from gossipd.render.managed_file import Rejected
 from gossipd.render.syntax import strings_in, tags_computed_with, unquoted_values, yields_members
 
@@ -61,32 +62,40 @@ class Template:
         if isinstance(trace.error, jinja2.TemplateSyntaxError):
             raise self._syntax_bug(trace.error)
         if trace.error:
-            raise self._classify(trace.error, trace.reads)
+            raise self._classify(trace.error, list(trace.reads))
         self._reject_unquoted_values(members)
         return trace.text
 
     def _classify(self, error: Exception, reads: list[tuple[Tags, str]]) -> BadValues | TemplateBug:
         """Return the error to report for an exception in the template. `reads` is as in `Trace`."""
-        if blamed := blame_for_error(error, reads):
-            name, reason = blamed
-            return BadValues({name: self._describe_error(error, reason)})
         trees = self._environment.trees
         frames = [frame for frame in extract_tb(error.__traceback__) if frame.filename in trees]
-        if reads and frames and isinstance(error, VALUE_ERRORS):
+        keys_in_line = set(tags_computed_with(trees[frames[-1].filename], frames[-1].lineno or 0)) if frames else set()
+        if isinstance(error, RangeTooLong):
+            blamed = blame_for_range(error, reads, keys_in_line)
+        else:
+            blamed = blame_for_error(error, reads)
+        if blamed:
+            name, reason = blamed
+            return BadValues({name: self._describe_error(error, reason)})
+        if reads and isinstance(error, VALUE_ERRORS):
             tags, key = reads[-1]
-            if key in tags_computed_with(trees[frames[-1].filename], frames[-1].lineno or 0):
+            if key in keys_in_line:
                 if not tags.get(key):
                     return BadValues({tags.member_name: self._describe_error(error, tags.describe_missing(key))})
                 return TemplateBug(self._describe_error(error, f"{error}; {tags.member_name} has {key}={tags[key]!r}"))
         return TemplateBug(self._describe_error(error))
 
     def _trace(self, members: list[Record]) -> Trace:
-        """Render the template once, and return what has happened."""
+        """Render the template once, and return what has happened. Raises LimitExceeded."""
         trace = self._environment.trace = Trace()
         records = [Fields(member, member["name"], trace) for member in members]
         try:
-            template = self._environment.get_template(os.path.basename(self.path))
-            trace.text = template.render(members=records, own_words=self._own_words)
+            template = run_limited(lambda: self._environment.get_template(os.path.basename(self.path)))
+            pieces = template.generate(members=records, own_words=self._own_words)
+            trace.text = run_limited(lambda: join_output(pieces), len(members))
+        except Overrun as error:
+            raise LimitExceeded(f"{self.path}: {error}") from None
         except Exception as error:  # a template can raise anything
             trace.error = error
         return trace
@@ -117,8 +126,10 @@ class Template:
         assert environment.loader is not None
         try:
             source, path, _ = environment.loader.get_source(environment, name)
-            environment.compile(source, name, path)
+            run_limited(lambda: environment.compile(source, name, path))
             tree = environment.trees[str(path)]
+        except Overrun as error:
+            raise LimitExceeded(f"{path}: {error}") from None
         except jinja2.TemplateSyntaxError as error:
             raise self._syntax_bug(error) from None
         except Exception as error:  # for example, the name leads out of the directory, or the nesting is too deep

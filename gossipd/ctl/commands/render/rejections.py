@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container
 from contextlib import suppress
 
-from gossipd.render.environment import Record, TemplateBug
+from gossipd.render.environment import LimitExceeded, Record, TemplateBug
 from gossipd.render.managed_file import CheckFailed
 from gossipd.render.template import BadValues
 
@@ -106,9 +106,11 @@ def _find_rejected(members: list[Record], render: Renderer, backwards: bool) -> 
 
 
 def _rejection_reason(members: list[Record], render: Renderer) -> str:
-    """Return the reason why `render` rejects these members, or "" if it accepts them."""
+    """Return the reason why `render` rejects these members, or "" if it accepts them. Raises LimitExceeded."""
     try:
         render(members)
+    except LimitExceeded:
+        raise
     except (CheckFailed, BadValues, TemplateBug) as error:  # the template may need more members than these
         return str(error)
     return ""

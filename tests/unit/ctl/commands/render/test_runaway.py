@@ -1,0 +1,175 @@
+"""The limits of a template. The tests lower them, so that they are reached at once."""
+
+from __future__ import annotations
+
+import itertools
+import resource
+import signal
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from gossipd.ctl.commands.render.rejections import render_without_rejected, without_bad_values
+from gossipd.daemon.settings.check_templates import validate_templates
+from gossipd.render import environment, limits
+from gossipd.render.environment import QUOTED_CHARACTERS_MAX, LimitExceeded, TemplateBug
+from gossipd.render.limits import MIB, RANGE_ITEMS_MAX
+from gossipd.render.managed_file import CheckFailed
+from gossipd.render.template import Template
+
+LOOPS = "{% for i in range(20000) %}{% for j in range(20000) %}BODY{% endfor %}{% endfor %}"
+SILENT = LOOPS.replace("BODY", "")
+WORDY = LOOPS.replace("BODY", "{{ ('x' * (100000 + j)) | safe }}")
+DOUBLING = "{% set n = namespace(s='x') %}{% for i in range(30) %}{% set n.s = n.s ~ n.s %}{% endfor %}"
+BRANCHING = "{% macro f(n) %}{% if n %}{{ f(n - 1) }}{{ f(n - 1) }}{% endif %}{% endmacro %}{{ f(24) }}"
+
+
+@pytest.fixture(autouse=True)
+def in_an_empty_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def template(text: str) -> Template:
+    Path("t.j2").write_text(text)
+    return Template("t.j2")
+
+
+def members(*values: str) -> list[dict]:
+    return [{"name": f"web{index}", "tags": {"n": value}} for index, value in enumerate(values)]
+
+
+def process_state() -> tuple:
+    return (
+        resource.getrlimit(resource.RLIMIT_AS),
+        signal.getitimer(signal.ITIMER_PROF),
+        signal.getsignal(signal.SIGPROF),
+    )
+
+
+@pytest.mark.parametrize("options", [(), ("--diff",)])
+@pytest.mark.parametrize(
+    ("text", "lowered", "limit"),
+    [
+        pytest.param(WORDY, {"OUTPUT_BYTES_MAX": MIB}, "1 MiB", id="output"),
+        pytest.param(SILENT, {"CPU_BASE_S": 0.03}, "CPU time", id="loops"),
+        pytest.param(BRANCHING, {"CPU_BASE_S": 0.03}, "CPU time", id="branching"),
+        pytest.param("{{ 9 ** (9 ** 9) }}", {"CPU_BASE_S": 0.03}, "CPU time", id="power"),
+        pytest.param("{{ 'x' * 10**10 }}", {}, "512 MiB of memory", id="repetition"),
+        pytest.param(DOUBLING, {"MEMORY_BYTES_MAX": 16 * MIB}, "16 MiB of memory", id="doubling"),
+        pytest.param("{% set s %}" + WORDY + "{% endset %}", {"MEMORY_BYTES_MAX": 16 * MIB}, "memory", id="captured"),
+        pytest.param("{{ range(10**30) | first }}", {}, "250,000 items", id="range"),
+        pytest.param("{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}", {}, "recursion", id="recursion"),
+    ],
+)
+def test_a_runaway_template_is_refused_and_the_file_stays(render, monkeypatch, text, lowered, limit, options):
+    before = process_state()
+    Path("etc/file").write_text("old")
+    for name, value in lowered.items():
+        monkeypatch.setattr(limits, name, value)
+    code, err, content = render(text, *options)
+    assert (code, content, process_state()) == (1, "old", before)
+    assert limit in err.partition("t.j2: ")[2]
+
+
+def test_output_is_counted_in_bytes(monkeypatch):
+    monkeypatch.setattr(limits, "OUTPUT_BYTES_MAX", 4)
+    assert template("é{{ 12 }}").render([]) == "é12"
+    with pytest.raises(LimitExceeded):
+        template("é{{ 123 }}").render([])
+
+
+def test_a_range_is_limited_by_its_length():
+    assert len(limits.limited_range(0, 2 * RANGE_ITEMS_MAX, 2)) == RANGE_ITEMS_MAX
+    with pytest.raises(limits.RangeTooLong):
+        limits.limited_range(RANGE_ITEMS_MAX + 1)
+
+
+@pytest.mark.parametrize(("count", "limit_s"), [(0, 5), (1000, 25), (4000, 300)])
+def test_the_cpu_time_grows_with_the_members_up_to_a_maximum(count, limit_s):
+    assert limits.cpu_limit_s(count) == pytest.approx(limit_s)
+
+
+def test_a_template_gets_the_cpu_time_for_its_members(monkeypatch):
+    monkeypatch.setattr(limits, "CPU_PER_PAIR_S", 25)
+    source = template("{% if members %}" + SILENT + "{% endif %}")
+    source.render([])
+    monkeypatch.setattr(limits, "time", SimpleNamespace(process_time=itertools.count(step=1000).__next__))
+    with pytest.raises(LimitExceeded, match="105 s"):
+        source.render(members("1", "2"))
+
+
+def test_gradual_growth_is_stopped_before_an_allocation_fails(monkeypatch):
+    monkeypatch.setattr(limits, "MEMORY_BYTES_MAX", MIB)
+
+    def grow():
+        with suppress(MemoryError):
+            return [str(number) for number in range(10**7)]
+
+    with pytest.raises(limits.Overrun, match="memory"):
+        limits.run_limited(grow)
+
+
+def test_checking_the_settings_stops_at_a_runaway_constant(tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "CPU_BASE_S", 0.03)
+    template("{% set n = 9 ** (9 ** 9) %}")
+    (error,) = validate_templates("gossipctl render t.j2 out", str(tmp_path)).errors
+    assert "CPU time" in error.partition("t.j2: ")[2]
+
+
+def test_the_check_and_the_reload_inherit_no_limit(render):
+    assert render("text", "--check", "ulimit -a >checked", "--reload", "ulimit -a >reloaded")[0] == 0
+    usual = subprocess.check_output(["/bin/sh", "-c", "ulimit -a"], text=True)
+    assert Path("checked").read_text() == Path("reloaded").read_text() == usual
+
+
+@pytest.mark.parametrize("value", ["250001", "1e12", "9" * 400], ids=len)
+@pytest.mark.parametrize(
+    "body", ["{{ range(1, m.tags.n | int + 1) | length }}", "{% set n = m.tags.n | int %}\n{{ range(n) | length }}"]
+)
+def test_a_member_whose_tag_makes_a_range_too_long_is_left_out(body, value):
+    source = template("{% for m in members %}" + body + "{% endfor %}")
+    text, left_out = without_bad_values(members("2", value, "3"), source.render)
+    assert (text, list(left_out)) == ("23", ["web1"])
+
+
+@pytest.mark.parametrize(("value", "separator"), [("2", " "), ("5000000", "\n")])
+def test_an_unrelated_tag_is_not_blamed_for_a_range(value, separator):
+    with pytest.raises(TemplateBug):
+        template("{{ members[0].tags.n }}" + separator + "{{ range(10**9) }}").render(members(value))
+
+
+def test_a_missing_tag_does_not_make_a_runaway_template_run_again(monkeypatch):
+    monkeypatch.setattr(limits, "OUTPUT_BYTES_MAX", MIB)
+    with pytest.raises(LimitExceeded):
+        template("{{ members[0].tags.absent }}" + WORDY).render(members("1", "2"))
+
+
+def test_the_search_for_rejected_members_ends_at_the_first_limit():
+    def render(some):
+        raise CheckFailed("rejected") if len(some) == 2 else LimitExceeded("too much")
+
+    with pytest.raises(LimitExceeded):
+        render_without_rejected(members("1", "2"), render, render)
+
+
+def test_only_the_latest_reads_of_tags_are_kept(monkeypatch):
+    monkeypatch.setattr(environment, "READS_KEPT_MAX", 2)
+    tags = environment.Tags({}, "web1", environment.Trace())
+    for key in "abc":
+        tags.get(key)
+    assert [key for _, key in tags.trace.reads] == ["b", "c"]
+
+
+def test_a_message_quotes_only_the_start_of_a_huge_text():
+    with pytest.raises(TemplateBug) as caught:
+        template("{{ '!' * 5000 }}").render([])
+    assert str(caught.value).count("!") == QUOTED_CHARACTERS_MAX
+
+
+def test_another_thread_can_render():
+    with ThreadPoolExecutor() as pool:
+        assert pool.submit(template("text").render, []).result() == "text"
