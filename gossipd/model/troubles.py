@@ -10,7 +10,7 @@ from dataclasses import KW_ONLY, dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
-from gossipd.model.advice import Advice, advice_text, advise
+from gossipd.model.advice import Advice, advice_text, advise, command
 
 NAMES_SHOWN = 3
 """The text of a trouble names at most this many members or addresses."""
@@ -91,6 +91,8 @@ class CauseTraits(NamedTuple):
     """The daemon logs the start and the end of the trouble. Most others are logged already, as member events."""
     is_shared: bool = True
     """The other members show this fault too. Versions that do not know a cause would not take it for harmless."""
+    has_private_advice: bool = False
+    """The advice of this fault may quote a script, its output or its error, and so must stay on this machine."""
     common_reason: str = ""
     """A reason that is true of all members with this cause, whose own reasons differ in details such as an address.
     "{service}" stands for the name of their service. Without one, only troubles with equal reasons are alike."""
@@ -108,7 +110,7 @@ CAUSES: dict[str, CauseTraits] = {
     TroubleCause.ADVERTISE: CauseTraits(
         cuts_off=True, prevents_joining=True, common_reason="running, but not responding at their advertised addresses"
     ),
-    TroubleCause.CHECK: CauseTraits(is_local_fault=True, concerns_service=True),
+    TroubleCause.CHECK: CauseTraits(is_local_fault=True, concerns_service=True, has_private_advice=True),
     TroubleCause.CLOCK: CauseTraits(
         is_local_fault=True, common_reason="their clocks are wrong, so signed commands may be refused"
     ),
@@ -117,10 +119,10 @@ CAUSES: dict[str, CauseTraits] = {
     TroubleCause.DOWN: CauseTraits(may_be_load=True, may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN),
     TroubleCause.DRAINED: CauseTraits(is_harmless=True, concerns_service=True, is_logged=False),
     TroubleCause.FLAPPING: CauseTraits(common_reason="have stopped responding repeatedly"),
-    TroubleCause.HANDLER: CauseTraits(is_local_fault=True),
+    TroubleCause.HANDLER: CauseTraits(is_local_fault=True, has_private_advice=True),
     TroubleCause.ISOLATED: CauseTraits(cuts_off=True, prevents_joining=True, is_logged=False),
     TroubleCause.KEY: CauseTraits(prevents_joining=True),
-    TroubleCause.LEFT_OUT: CauseTraits(is_harmless=True, is_shared=False),
+    TroubleCause.LEFT_OUT: CauseTraits(is_harmless=True, is_shared=False, has_private_advice=True),
     TroubleCause.LOSS: CauseTraits(may_be_load=True, common_reason="packets are lost"),
     TroubleCause.MISSING: CauseTraits(may_be_gone=True),
     TroubleCause.NAME: CauseTraits(is_local_fault=True, common_reason="other machines use the same names"),
@@ -200,11 +202,19 @@ class Trouble:
     advice_member: str = ""  # The one member whose name or address the advice uses, if it does not fit all of them.
     services: tuple[str, ...] = ()  # The affected services. Only a summary of many troubles has more than one.
     is_planned: bool = False  # The trouble is an outage that only drains and leaves have caused.
+    # This is set if the reason or the advice may have a secret. Whatever leaves the machine then has this reason
+    # instead, and `details_advice` as its advice.
+    public_reason: str = ""
 
     @property
     def advice(self) -> str:
         """The advice as one sentence."""
         return advice_text(self.advice_parts)
+
+
+def details_advice(node: str) -> Advice:
+    """Return the advice that goes with a `public_reason` of the member `node`."""
+    return advise(f"for the details, on {node}, run:", command("gossipctl status"))
 
 
 def first_few(names: Sequence[str], shown: int = NAMES_SHOWN) -> str:

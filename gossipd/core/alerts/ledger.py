@@ -159,8 +159,19 @@ def _decode_alert(record: object) -> Alert:
 def _decode_group(record: object) -> Reported:
     match record:
         case [str(cause), [*members], [*services], int(since), str(reason)] if abs(since) < TIME_MAX:
-            return Reported(_text(cause), [*map(_text, members)], [*map(_text, services)], since, _text(reason))
+            public = _without_output(cause, _text(reason))
+            return Reported(_text(cause), [*map(_text, members)], [*map(_text, services)], since, public)
     raise ValueError(record)
+
+
+def _without_output(cause: str, reason: str) -> str:
+    """Remove the output of a check, or the command of a seed, which earlier versions have put into a reason."""
+    if cause in (TroubleCause.SERVICE, TroubleCause.OUTAGE):
+        before, _, rest = reason.partition(" (")
+        return before + rest.rpartition(")")[2]
+    if cause == TroubleCause.SEEDS and "exec:" in reason:
+        return "alone, cannot join its seeds"
+    return reason
 
 
 def _text(value: object) -> str:

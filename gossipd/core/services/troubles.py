@@ -19,6 +19,7 @@ The rest is summarized in one trouble for each cause, which still names all of i
 _BY_IMPORTANCE = (TroubleCause.OUTAGE, TroubleCause.SERVICE, TroubleCause.DRAINED)
 _STATES_OF_OUTAGES = (ServiceState.DOWN, ServiceState.FAILED, ServiceState.DRAINED)
 """An outage names the instances in the first of these states that occurs."""
+_NONE_UP = Reason("; no instance is up")
 _SUMMARIES = {
     TroubleCause.OUTAGE: "further services have no instance that is up",
     TroubleCause.SERVICE: "further instances are down",
@@ -93,8 +94,10 @@ def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanatio
     members = tuple(instance.member.name for instance in group.instances)
     is_here = members == (own_name,)
     reason, advice = _describe(first, is_here, explanations)
+    public, _ = _describe(first, is_here, {})
     if group.cause is TroubleCause.OUTAGE:
-        reason += Reason("; no instance is up")
+        reason += _NONE_UP
+        public += _NONE_UP
     return Trouble(
         group.cause,
         members,
@@ -105,6 +108,7 @@ def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanatio
         advice_member="" if is_here or first.member.status == "failed" else first.member.name,
         services=(first.service,),
         is_planned=_is_planned(*group),
+        public_reason="" if public == reason else public.singular,
     )
 
 

@@ -23,7 +23,7 @@ from math import inf
 
 from gossipd.core.guard import Guard
 from gossipd.model.advice import Advice, advise, command
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.troubles import Trouble, TroubleCause, traits_of
 
 RECURRENCE_WINDOW_S = 300.0  # Failures count as recurring if they happen within this time.
 RECURRENCES_KEPT = 8  # Only this many recent failures of one kind decide when their fault ends.
@@ -46,8 +46,8 @@ _SHORTAGES = {
 class Fault:
     """One thing that does not work.
 
-    Other members receive `reason`, so it must not contain scripts, their output or secrets. `advice` stays on this
-    machine, where every user with the read permission can see it.
+    Other members receive `reason`, so it must not contain scripts, their output or secrets. Every user with the read
+    permission can see `advice`, and alerts have it too, unless the cause `has_private_advice`.
     """
 
     cause: TroubleCause
@@ -130,10 +130,12 @@ class Faults:
                 continue
             if entry.shown_from <= now and (entry.fault.is_shared or not shared_only):
                 starts.setdefault(entry.fault, entry.since)
-        return [
-            Trouble(fault.cause, (), since, fault.reason, fault.advice, services=fault.services)
-            for fault, since in starts.items()
-        ]
+        return [_trouble(fault, since) for fault, since in starts.items()]
+
+
+def _trouble(fault: Fault, since: float) -> Trouble:
+    public = fault.reason if traits_of(fault.cause).has_private_advice else ""
+    return Trouble(fault.cause, (), since, fault.reason, fault.advice, services=fault.services, public_reason=public)
 
 
 def quiet_time_s(moments: Sequence[float]) -> float:

@@ -15,6 +15,7 @@ from time import localtime, strftime
 
 import trio
 
+from gossipd.config.value_types import split_seed
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis.paths.messages import ClockReading
 from gossipd.core.failures import FailureKind, JoinFailure
@@ -83,7 +84,8 @@ class Health:
             troubles.append(alone)
         if engine.node.member_count() > 1 and (seeds := self._seeds.unreached()):
             reason = f"has not reached {first_few(seeds)} of join.seeds, so a part of the cluster may be missing"
-            troubles.append(Trouble(TroubleCause.UNREACHED_SEED, (), now, reason, _SEED_ADVICE))
+            public = "has not reached all of join.seeds" if self._has_seed_command() else ""
+            troubles.append(Trouble(TroubleCause.UNREACHED_SEED, (), now, reason, _SEED_ADVICE, public_reason=public))
         troubles = self._with_start_times(_without_symptoms_of_shortages(troubles), now)
         with engine.guard:
             troubles += self._service_troubles()
@@ -163,7 +165,12 @@ class Health:
             advice = advise("to wait for it, run:", command("gossipctl status --wait 30s"))
             return Trouble(TroubleCause.STARTING, (), now, reason, advice)
         reason = f"alone, cannot join {first_few(failures) or f'{targets} (no response yet)'}"
-        return Trouble(TroubleCause.SEEDS, (), now, reason, self._join_advice(searched))
+        public = "alone, cannot join its seeds" if self._has_seed_command() else ""
+        return Trouble(TroubleCause.SEEDS, (), now, reason, self._join_advice(searched), public_reason=public)
+
+    def _has_seed_command(self) -> bool:
+        """Return True if the failure of a seed may quote a command or its output."""
+        return any(split_seed(seed)[0] == "exec" for seed in self._settings.config.join.seeds)
 
     def _describe_failures(self, searched: dict[Address, JoinFailure | None]) -> list[str]:
         """Return "TARGET (error)" for each failing seed or, without any, for each other address that has failed."""

@@ -8,9 +8,11 @@ from typing import NamedTuple
 
 from gossipd.client.operations.health import Report
 from gossipd.ctl.commands.status.screen import headline, when_left
+from gossipd.ctl.public_health import public_health
 from gossipd.ctl.text.names import names_in_sentence
+from gossipd.model.advice import advice_text
 from gossipd.model.trouble_groups import group_troubles
-from gossipd.model.troubles import NAMES_SHOWN, THIS_MACHINE, TroubleCause
+from gossipd.model.troubles import NAMES_SHOWN, THIS_MACHINE, TroubleCause, details_advice
 from gossipd.text import printable
 
 TEXT_BYTES_MAX = 800  # This leaves room for the performance data, because NRPE 2 passes on only the first 1 KiB.
@@ -55,7 +57,7 @@ def level_of(report: Report, thresholds: Thresholds) -> Level:
 
 def describe(report: Report, now: float) -> str:
     """Return the printable text of the line: the headline, the troubles, and the members that left recently."""
-    health = report.health
+    health = public_health(report.health)
     parts = [headline(report)]
     for group in group_troubles(health.troubles, report.members, now):
         # A large group gets one entry, so that it does not displace the others.
@@ -66,6 +68,8 @@ def describe(report: Report, now: float) -> str:
             parts.append(printable(outages))
     if health.left:
         parts.append(f"{names_in_sentence(health.left, NAMES_WIDTH)} left {when_left(health.left, now)}")
+    if any(trouble.public_reason not in ("", trouble.reason) for trouble in report.health.troubles):
+        parts.append(printable(advice_text(details_advice(health.node))))
     return "; ".join(parts)
 
 

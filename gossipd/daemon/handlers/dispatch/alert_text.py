@@ -14,7 +14,7 @@ from gossipd.core.serf.tags import decode_tags
 from gossipd.daemon.engine import Engine
 from gossipd.model.advice import advice_text
 from gossipd.model.trouble_groups import TroubleGroup, group_troubles
-from gossipd.model.troubles import NAMES_SHOWN, Trouble, first_few
+from gossipd.model.troubles import NAMES_SHOWN, Trouble, details_advice, first_few
 from gossipd.text import format_duration, printable, rfc3339
 
 BEGUN, OVER = "begun", "over"
@@ -29,6 +29,14 @@ class _Member(NamedTuple):
     status: str
     since: float
     tags: Mapping[str, str]
+
+
+def without_secrets(trouble: Trouble, node: str) -> Trouble:
+    """Return a trouble in the form in which it may leave this machine, whose name is `node`."""
+    if not trouble.public_reason:
+        return trouble
+    advice = details_advice(node)
+    return replace(trouble, reason=trouble.public_reason, plural_reason="", advice_parts=advice, advice_member=node)
 
 
 def describe_troubles(engine: Engine, troubles: Sequence[Trouble]) -> tuple[tuple[Reported, ...], list[list[str]]]:

@@ -31,7 +31,7 @@ from gossipd.core.events import TROUBLE
 from gossipd.core.swim.table import SUSPECT
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.alert_record import KEEPERS, AlertRecord
-from gossipd.daemon.handlers.dispatch.alert_text import describe_troubles, trouble_event
+from gossipd.daemon.handlers.dispatch.alert_text import describe_troubles, trouble_event, without_secrets
 from gossipd.daemon.handlers.dispatch.executor import Executor
 from gossipd.daemon.handlers.dispatch.faults import OUTPUT_ADVICE
 from gossipd.daemon.health.faults import Fault
@@ -139,7 +139,7 @@ class Alerter:
         is_hidden = any(traits_of(one.cause).hides_cluster for one in own)
         self._sees_cluster_since = inf if is_hidden else min(self._sees_cluster_since, now)
         named = [one if one.members else replace(one, members=(name,)) for one in troubles]
-        self._sightings.observe(named, self._node.departures.failed, now)
+        self._sightings.observe([without_secrets(one, name) for one in named], self._node.departures.failed, now)
         for trouble in own:
             # In a crash loop, no process may live for as long as `after`.
             if trouble.cause is TroubleCause.FLAPPING and now < self._started_at + SETTLE_S:

@@ -81,3 +81,22 @@ def test_only_members_get_the_ledger_and_only_so_often(sender, size, served):
     server.responders["mail-1"] = lambda request: request._replace(ledger=STORED)
     ping = Ping(0, "me", source_node=sender, check=exchange._encode(exchange.SharedLedger("mail-1", bytes(size))))
     assert [exchange._decode(server.respond(ping, 100.0)).ledger for _ in range(99)].count(STORED) == served
+
+
+@pytest.mark.parametrize(
+    ("cause", "stored", "kept"),
+    [
+        ("service", "db is down: HTTP status 500 (GET http://a/secret)", "db is down: HTTP status 500"),
+        ("outage", "db is down: why (a) secret (b); no instance is up", "db is down: why; no instance is up"),
+        ("outage", "db is down; no instance is up", "db is down; no instance is up"),
+        ("seeds", "alone, cannot join exec:list secret (no addresses)", "alone, cannot join its seeds"),
+        ("handler", "handler 1 (user) keeps failing", "handler 1 (user) keeps failing"),
+    ],
+)
+def test_the_record_of_an_earlier_version_loses_the_output_of_commands(cause, stored, kept):
+    def record(reason):
+        return STORED.replace(b"loss", cause.encode()).replace(b"why", reason.encode())
+
+    ledger = Ledger()
+    ledger.merge(record(stored))
+    assert ledger.encode() == record(kept)

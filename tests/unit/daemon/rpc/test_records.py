@@ -41,6 +41,7 @@ from gossipd.model.troubles import Trouble
                 "Members": ("a",),
                 "Planned": False,
                 "PluralReason": "fail",
+                "PublicReason": "",
                 "Reason": "fails",
                 "Services": ("web",),
                 "Since": 1.0,

@@ -1,0 +1,22 @@
+"""Prepares a daemon's health for output that is meant to leave its machine."""
+
+from __future__ import annotations
+
+from copy import deepcopy
+
+from gossipd.client.records import Health
+from gossipd.model.advice import advice_text
+from gossipd.model.troubles import details_advice
+
+
+def public_health(health: Health) -> Health:
+    """Return a copy whose troubles quote neither scripts nor their output."""
+    public = deepcopy(health)
+    advice = details_advice(health.node)
+    for trouble in public.troubles:
+        if trouble.public_reason:
+            trouble.reason = trouble.plural_reason = trouble.public_reason
+            trouble.advice = advice_text(advice)
+            trouble.advice_parts = list(advice)
+            trouble.advice_member = health.node
+    return public
