@@ -37,7 +37,9 @@ trap 'exit 143' TERM
 printf %s "$1" >"$2/script" && chmod 700 "$2/script" || exit 127
 """
 _INPUT_START = """base64 -d >"$2/input" <<'END_OF_INPUT' || exit 127\n"""
-_ENCODED_INPUT = re.compile(rf"{re.escape(_INPUT_START)}([A-Za-z0-9+/=\n]*)END_OF_INPUT\n")
+_BASE64 = r"[A-Za-z0-9+/=\n]*"
+_ARGUMENT_END = """'\neval "$1"\n"""
+_ENCODED_INPUT = re.compile(rf"{re.escape(_INPUT_START)}({_BASE64})END_OF_INPUT\n")
 # The script may set a trap of its own or replace the shell, so the directory is removed first.
 _RUN_IN_THIS_SHELL = 'rm -r "$2"; trap - EXIT TERM; eval "set --; $1"'
 _RUN_WITH_BASH_REDIRECTION = f"""\
@@ -96,6 +98,25 @@ def compose_payload(script: bytes, input_data: bytes | None) -> bytes:
     return to_bytes(_wrap(text, run, None if input_data is None else encodebytes(input_data).decode()))
 
 
+def compose_with_argument(script: bytes, data: bytes) -> bytes:
+    """Return a payload that runs a POSIX shell script with `data` in $2, as base64. It needs no temporary file.
+
+    Earlier versions do not recognize this wrapper, and log its start. So the script must be longer than that part.
+    """
+    assert len(script) > LOGGED_COMMAND_BYTES_MAX
+    return to_bytes(_wrap_argument(to_text(script), encodebytes(data).decode()))
+
+
+def _wrap_argument(script: str, encoded: str) -> str:
+    return f"set -- {shlex.quote(script)} '{encoded}{_ARGUMENT_END}"
+
+
+def _script_in(start: str) -> str:
+    """Return the script that the start of a wrapper assigns to $1."""
+    script = start.removeprefix("set -- ")
+    return script[1:-1].replace("""'"'"'""", "'") if script.startswith("'") else script
+
+
 def _run_with(interpreter: list[str]) -> str:
     options = "${3-}" if interpreter[-1].rpartition("/")[2] in BOURNE_SHELLS else ""
     return f'{shlex.join(interpreter)} {options} "$2/script"'
@@ -110,10 +131,11 @@ def _wrap(script: str, run: str, encoded_input: str | None) -> str:
 
 def _unwrap(payload: str) -> tuple[str, str | None]:
     """Return the script and its encoded input. A payload that differs from a wrapper in any way is the script."""
+    start, _, argument = payload.removesuffix(_ARGUMENT_END).rpartition(" '")
+    if re.fullmatch(_BASE64, argument) and _wrap_argument(_script_in(start), argument) == payload:
+        return _script_in(start), argument
     start, _, rest = payload.rpartition(f"\n{_SET_UP}")
-    script = start.removeprefix("set -- ")
-    if script.startswith("'"):
-        script = script[1:-1].replace("""'"'"'""", "'")
+    script = _script_in(start)
     encoded_input = match[1] if (match := _ENCODED_INPUT.match(rest)) else None
     interpreter = interpreter_of(script[:LOGGED_COMMAND_BYTES_MAX])
     runs = [_run_with(interpreter)] if interpreter else [_RUN_IN_THIS_SHELL, _RUN_WITH_BASH_REDIRECTION]

@@ -14,16 +14,24 @@ import os
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from errno import EACCES, EBUSY, EPERM, EROFS
+from errno import EACCES, EPERM, EROFS
 from fcntl import LOCK_EX, LOCK_NB, flock
 from hashlib import sha256
 from shlex import quote
 
 from gossipd.client.blocking import ClientError
-from gossipd.in_place import overwrite
-from gossipd.render.permissions import FilePermissions
+from gossipd.files.writer import (
+    create_file,
+    move_file,
+    permissions_of,
+    read_if_exists,
+    remove_file,
+    rename_file,
+    write_file,
+)
 
 STDERR_FD = 2
+NEW_FILE_MODE = 0o644
 CREATED_XATTR = "user.gossipd.created"  # marks a file that render created, which therefore has no original to save
 
 
@@ -39,7 +47,7 @@ class CheckFailed(Rejected):
 def lock_directory(directory: str, warn: Callable[[str], None]) -> Iterator[None]:
     """Hold an exclusive lock on `directory`, waiting for other runs. Raises Rejected if it cannot be opened."""
     try:
-        descriptor = os.open(directory, os.O_RDONLY)
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     except FileNotFoundError:
         raise Rejected(f"there is no directory {directory}") from None
     except PermissionError:
@@ -66,7 +74,7 @@ class ManagedFile:
     `check` and `reload` are commands for /bin/sh, or "" for none. In `check`, {} stands for a file with the new text.
     Without {}, the command can read only the real file, so the text is installed there for the check. `warn` gets
     the sentences that the user should see although nothing has failed. If another program has changed the file,
-    `merge(text, present)` returns what to write instead of `text`.
+    `merge(text, present)` returns what to write instead of `text`. With `in_place`, the file keeps its inode.
     """
 
     def __init__(
@@ -76,6 +84,7 @@ class ManagedFile:
         reload: str,
         warn: Callable[[str], None],
         merge: Callable[[bytes, bytes], bytes] | None = None,
+        in_place: bool = False,
     ) -> None:
         """Read the file and the state of earlier runs. Raises Rejected or OSError."""
         if os.path.exists(path) and not os.path.isfile(path):
@@ -85,6 +94,7 @@ class ManagedFile:
         self._reload_command = reload
         self._warn = warn
         self._merge = merge
+        self._in_place = in_place
         self._new_path = hidden_sibling(path, "new")
         self._old_path = hidden_sibling(path, "old")
         self._original_path = hidden_sibling(path, "orig")
@@ -92,9 +102,9 @@ class ManagedFile:
         self._expected = self.before  # the content of the file, unless another program has changed it
         self._is_edited = False
         self._interrupted = os.path.exists(self._old_path)  # the previous run did not finish its check or reload
-        self._saves_original = bool(self.before) and not (
-            os.path.exists(self._original_path) or CREATED_XATTR in FilePermissions.of(path).attributes
-        )
+        permissions = permissions_of(path)
+        is_created = permissions is not None and CREATED_XATTR in permissions.attributes
+        self._saves_original = bool(self.before) and not is_created and not os.path.exists(self._original_path)
         self._uncommitted = False  # the file may hold text that has to be rolled back
         self._check_statuses: dict[bytes, int] = {}  # the check's exit status, by the SHA-256 of the text
 
@@ -102,11 +112,11 @@ class ManagedFile:
         return self
 
     def __exit__(self, *exception: object) -> None:
-        _remove_if_exists(self._new_path)
+        remove_file(self._new_path)
         if self._uncommitted:
             self._roll_back()
             if self._interrupted:  # keep `.FILE.old` as a marker, because the earlier run's reload is still due
-                _create_file(self._old_path, read_if_exists(self._path) or b"", self._path)
+                create_copy(self._old_path, read_if_exists(self._path) or b"", self._path)
 
     def check(self, text: bytes, again: bool = False) -> None:
         """Run the check command on `text`, unless its result is known and `again` is False. Raises CheckFailed."""
@@ -117,7 +127,7 @@ class ManagedFile:
         digest = sha256(text).digest()
         if again or digest not in self._check_statuses:
             if "{}" in self._check_command:
-                _create_file(self._new_path, text, self._path)
+                create_copy(self._new_path, text, self._path)
             else:
                 self._install(text)
             self._check_statuses[digest] = _run_shell(self._check_command.replace("{}", quote(self._new_path)))
@@ -141,7 +151,7 @@ class ManagedFile:
                 f"{self._path} not updated: the --reload command {_describe_exit(status)}; "
                 "the previous content was restored"
             )
-        _remove_if_exists(self._old_path)
+        remove_file(self._old_path)
         if self._saves_original and os.path.exists(self._original_path):
             self._warn(f"the original content is saved in {self._original_path}")
         return True
@@ -150,10 +160,10 @@ class ManagedFile:
         """Put `text` into the real file, first saving the previous text and, if necessary, the original."""
         if not self._uncommitted:
             if not self._interrupted:
-                _create_file(self._old_path, self.before or b"", self._path)
+                create_copy(self._old_path, self.before or b"", self._path)
             self._uncommitted = True
             if self._saves_original and not self._interrupted:
-                _create_file(self._original_path, self.before or b"", self._path)
+                create_copy(self._original_path, self.before or b"", self._path)
         self._write(text)
 
     def _write(self, text: bytes) -> None:
@@ -163,8 +173,15 @@ class ManagedFile:
         if self._merge and self._is_edited:
             text = self._merge(text, present or b"")
         if text != present:
-            _create_file(self._new_path, text, self._path)
-            _replace(self._path, self._new_path, self._warn)
+            mark = _mark_as_created if present is None else None
+            lost = write_file(
+                self._path, text, NEW_FILE_MODE, in_place=self._in_place, temporary=self._new_path, prepare=mark
+            )
+            if lost:
+                self._warn(
+                    f"{self._path} is written in place, not replaced in one step: "
+                    f"this user cannot give a new file {lost}"
+                )
         self._expected = text
 
     def _roll_back(self) -> None:
@@ -173,42 +190,30 @@ class ManagedFile:
         if self._merge and self._is_edited:
             self._write(read_if_exists(self._old_path) or b"")
         elif self.before is None:
-            _remove_if_exists(self._path)
+            remove_file(self._path)
         elif read_if_exists(self._old_path) != read_if_exists(self._path):
-            _replace(self._path, self._old_path, self._warn)
-        _remove_if_exists(self._old_path)
+            wanted = permissions_of(self._path)
+            in_place = wanted is not None and (self._in_place or wanted != permissions_of(self._old_path))
+            move_file(self._old_path, self._path, in_place=in_place)  # This needs no room on the disk.
+        remove_file(self._old_path)
         if self._saves_original:
-            _remove_if_exists(self._original_path)
+            remove_file(self._original_path)
 
 
-def read_if_exists(path: str) -> bytes | None:
-    """Return the content of the file, or None if it does not exist."""
-    try:
-        with open(path, "rb") as file:
-            return file.read()
-    except FileNotFoundError:
-        return None
-
-
-def replace_state_file(path: str, text: bytes | None, mode: int = 0o644) -> None:
+def replace_state_file(path: str, text: bytes | None, mode: int = NEW_FILE_MODE) -> None:
     """Atomically replace one of render's hidden files, or remove it if `text` is None. Raises OSError."""
     if text is None:
-        _remove_if_exists(path)
+        remove_file(path)
     elif not os.access(path, os.R_OK) or text != read_if_exists(path):
-        _create_file(f"{path}.new", text, path, mode)
-        os.replace(f"{path}.new", path)
+        create_file(f"{path}.new", text, mode)
+        rename_file(f"{path}.new", path)
 
 
-def _create_file(path: str, text: bytes, like: str, mode: int = 0o644) -> None:
-    """Create the file `path` with `text` and the permissions of the file `like`, and sync it to disk.
-
-    If this user may not set those permissions, the file stays private. If `like` does not exist, the file gets `mode`
-    and is marked with CREATED_XATTR. Raises Rejected or OSError.
-    """
-    permissions = FilePermissions.of(like) if os.path.exists(like) else None
-    _remove_if_exists(path)
+def create_copy(path: str, text: bytes, like: str) -> None:
+    """Create the hidden file `path` with the permissions of the file `like`, or private. Raises Rejected or OSError."""
+    permissions = permissions_of(like)
     try:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if permissions else mode)
+        create_file(path, text, permissions or NEW_FILE_MODE)
     except OSError as error:
         if error.errno not in (EACCES, EPERM, EROFS):
             raise
@@ -219,49 +224,11 @@ def _create_file(path: str, text: bytes, like: str, mode: int = 0o644) -> None:
             else f"this user may not create files in the directory {directory}"
         )
         raise Rejected(f"{obstacle}, and render keeps its copies there") from None
-    try:
-        with open(descriptor, "wb") as file:
-            file.write(text)
-            file.flush()
-            with suppress(OSError):  # `_replace` notices if the permissions differ
-                if permissions:
-                    permissions.apply(descriptor)
-                else:
-                    os.setxattr(descriptor, CREATED_XATTR, b"")
-            os.fsync(descriptor)
-    except BaseException:
-        _remove_if_exists(path)  # a later run must not mistake an incomplete copy for the previous text
-        raise
 
 
-def _replace(path: str, source: str, warn: Callable[[str], None]) -> None:
-    """Move the content of `source` into `path`, and remove `source`.
-
-    This is an atomic rename if `source` has the same permissions and `path` is not a mount point. Otherwise `path` is
-    overwritten in place. Raises Rejected or OSError.
-    """
-    lost_permissions = (
-        FilePermissions.of(path).describe_difference(FilePermissions.of(source)) if os.path.exists(path) else ""
-    )
-    if not lost_permissions:
-        try:
-            return os.replace(source, path)
-        except OSError as error:
-            if error.errno != EBUSY:
-                raise
-    elif os.access(path, os.W_OK):
-        warn(
-            f"{path} is written in place, not replaced in one step: this user cannot give a new file {lost_permissions}"
-        )
-    else:
-        raise Rejected(f"this user may not write to it, and cannot give a new file {lost_permissions}")
-    overwrite(path, read_if_exists(source) or b"")
-    _remove_if_exists(source)
-
-
-def _remove_if_exists(path: str) -> None:
-    if os.path.lexists(path):  # on a read-only file system, even removing a missing file fails
-        os.unlink(path)
+def _mark_as_created(descriptor: int) -> None:
+    with suppress(OSError):
+        os.setxattr(descriptor, CREATED_XATTR, b"")
 
 
 def _run_shell(command: str) -> int:

@@ -6,15 +6,13 @@ import errno
 import fcntl
 import os
 from contextlib import nullcontext
-from io import FileIO
 
 import pytest
 
-from gossipd import in_place
 from gossipd.client.blocking import ClientError
+from gossipd.files.permissions import FilePermissions
 from gossipd.render import managed_file
 from gossipd.render.managed_file import ManagedFile, Rejected, lock_directory, replace_state_file
-from gossipd.render.permissions import FilePermissions
 
 
 @pytest.fixture
@@ -27,7 +25,7 @@ def contents(directory):
 
 
 def failing_with(number):
-    def fail(*arguments):
+    def fail(*arguments, **options):
         raise OSError(number, os.strerror(number))
 
     return fail
@@ -90,7 +88,7 @@ def test_a_new_file_is_readable_by_all_and_the_output_of_commands_goes_to_standa
 
 def test_a_copy_stays_private_if_it_cannot_get_the_permissions_of_the_file(tmp_path, monkeypatch, warnings):
     (tmp_path / "file").write_text("old")
-    monkeypatch.setattr(os, "fchown", failing_with(errno.EPERM))
+    monkeypatch.setattr(os, "fchmod", failing_with(errno.EPERM))
     with ManagedFile(f"{tmp_path}/file", "true {}", "", warnings.append) as file:
         file.check(b"secret")
         assert FilePermissions.of(f"{tmp_path}/.file.new").mode == 0o600
@@ -213,10 +211,10 @@ def test_a_file_whose_permissions_cannot_be_copied_is_overwritten_in_place_if_it
     path = tmp_path / "file"
     path.write_text("old")
     path.chmod(0o640)
-    monkeypatch.setattr(os, "fchown", failing_with(errno.EPERM))
+    monkeypatch.setattr(os, "fchmod", failing_with(errno.EPERM))
     monkeypatch.setattr(os, "access", lambda path, mode: writable)
     with (
-        nullcontext() if writable else pytest.raises(Rejected),
+        nullcontext() if writable else pytest.raises(PermissionError),
         ManagedFile(str(path), "", "", warnings.append) as file,
     ):
         file.update(b"")
@@ -225,18 +223,13 @@ def test_a_file_whose_permissions_cannot_be_copied_is_overwritten_in_place_if_it
 
 
 def test_a_failure_to_overwrite_in_place_restores_the_previous_text(tmp_path, monkeypatch, warnings):
-    class FullDisk(FileIO):
-        def write(self, text):
-            if self.tell() >= len("old"):
-                failing_with(errno.ENOSPC)()
-            return super().write(text[: len("old")])
-
-    def open_file(path, mode, **options):
-        return FullDisk(path, mode) if mode == "r+b" else open(path, mode, **options)
+    def fail_once(descriptor):
+        if (tmp_path / "file").read_text() != "old":
+            failing_with(errno.ENOSPC)()
 
     (tmp_path / "file").write_text("old")
     monkeypatch.setattr(os, "replace", failing_with(errno.EBUSY))
-    monkeypatch.setattr(in_place, "open", open_file, raising=False)
+    monkeypatch.setattr(os, "fsync", fail_once)
     with ManagedFile(f"{tmp_path}/file", "", "", warnings.append) as file:
         with pytest.raises(OSError):
             file.update(b"a longer text")

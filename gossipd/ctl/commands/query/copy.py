@@ -6,11 +6,11 @@ import os
 import re
 import stat
 
-from gossipd.client.operations.copy_script import copy_script
+from gossipd.client.operations.copy_script import copy_payload
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.query.command import run_query
 from gossipd.ctl.commands.query.options import QueryOptions
-from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload
+from gossipd.model.exec_payload import INPUT_BYTES_MAX
 from gossipd.model.handlers import EXEC_QUERY
 
 NEW_FILE_MODE_MAX = 0o755
@@ -31,8 +31,9 @@ def run(arguments: Arguments) -> int:
     content, mode = _read_file(path)
     if not arguments.flag("allow_private"):
         _reject_private(path, content, mode)
-    script = copy_script(destination, os.path.basename(path), mode & NEW_FILE_MODE_MAX)
-    return run_query(arguments, options, EXEC_QUERY, compose_payload(script, content), typed_payload=None)
+    name = os.path.basename(path)
+    payload = copy_payload(destination, name, mode & NEW_FILE_MODE_MAX, content, arguments.flag("in_place"))
+    return run_query(arguments, options, EXEC_QUERY, payload, typed_payload=None)
 
 
 def _read_file(path: str) -> tuple[bytes, int]:

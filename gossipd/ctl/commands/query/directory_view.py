@@ -11,6 +11,8 @@ from gossipd.ctl.commands.query.summary_text import format_with_ranges, range_ro
 from gossipd.ctl.commands.query.views import View, explain_unknown, write_pieces
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, warn_verbatim
+from gossipd.files.links import resolve
+from gossipd.files.writer import create_file, remove_file, rename_file
 from gossipd.text import printable, to_bytes
 
 SUFFIX = ".out"
@@ -34,9 +36,9 @@ class DirectoryView(View):
         self._temporary = os.path.join(path, f".gossipctl-{os.urandom(8).hex()}")
         try:
             if not os.path.lexists(path):
-                os.makedirs(path, exist_ok=True)
+                os.makedirs(resolve(path), exist_ok=True)
             self._write_temporary(b"\n")
-            os.unlink(self._temporary)
+            remove_file(self._temporary)
         except OSError as error:
             _remove(self._temporary)
             raise CommandFailed(Exit.ERROR, f"--output-dir: cannot write to {path}: {error.strerror}") from None
@@ -66,15 +68,14 @@ class DirectoryView(View):
                 raise OSError(ELOOP, "the file is a symbolic link")
             # A new file inherits neither the permissions nor the other hard links of the one that it replaces.
             self._write_temporary(output)
-            os.rename(self._temporary, path)
+            rename_file(self._temporary, path, sync=False)
             self._written.add(name)
         except OSError as error:
             _remove(self._temporary)
             self._unwritten.setdefault(error.strerror or str(error), []).append(member)
 
     def _write_temporary(self, data: bytes) -> None:
-        with open(os.open(self._temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, FILE_MODE), "wb") as file:
-            file.write(data)
+        create_file(self._temporary, data, FILE_MODE, sync=False)
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
         rows = range_rows(summary, self._acks_requested)
@@ -127,6 +128,6 @@ def file_name(member: str) -> str:
 
 def _remove(path: str) -> None:
     try:
-        os.unlink(path)
+        remove_file(path)
     except OSError:
         pass  # it does not exist, or the error that led here is reported instead

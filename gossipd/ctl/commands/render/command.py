@@ -18,16 +18,13 @@ from gossipd.client.blocking import ClientError
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.text.names import names_by_reason
 from gossipd.ctl.text.output import CommandFailed, Exit, warn, write_error
+from gossipd.files.links import ForeignLink, resolve
+from gossipd.files.writer import read_if_exists
 from gossipd.model.left_out import left_out_line
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from gossipd.render.block import MARK, Block, Parts
 from gossipd.render.jinja_install import jinja2_install_command
-from gossipd.render.managed_file import (
-    ManagedFile,
-    Rejected,
-    lock_directory,
-    read_if_exists,
-)
+from gossipd.render.managed_file import ManagedFile, Rejected, lock_directory
 from gossipd.text import printable
 
 try:
@@ -45,7 +42,10 @@ else:
 def run(arguments: Arguments) -> int:
     """Update FILE from TEMPLATE, or with --diff show the difference, and return the exit status."""
     source = arguments.words[0]
-    path = os.path.realpath(arguments.words[1])
+    try:
+        path = resolve(arguments.words[1].rstrip("/") or "/")
+    except ForeignLink as error:
+        raise ClientError(f"{arguments.words[1]} not updated: {error.strerror}") from None
     if os.path.realpath(source) == path or (path.endswith(".j2") and not source.endswith(".j2")):
         raise UsageError(f"{arguments.words[1]} is a template: name it first, then the file to write")
     if arguments.words[1] == "-":
@@ -127,7 +127,7 @@ def _show_difference(arguments: Arguments, path: str, block: Block | None) -> No
     """Print a unified diff between the file at `path` and the newly rendered text."""
     from difflib import unified_diff
 
-    before = read_if_exists(path) or b""
+    before = b"" if path == os.devnull else read_if_exists(path) or b""
     draft = _Draft(arguments, path, block, before)
     try:
         draft.safeguard.verify(draft.text, draft.left_out)
@@ -142,8 +142,9 @@ def _update_file(arguments: Arguments, path: str, block: Block | None) -> None:
     """Render and check the text, replace the file at `path` if it differs, and record its members."""
     for warning in arguments.shell_warnings():
         warn(f"warning: {warning}")
+    in_place = arguments.flag("in_place")
     merge = block.merge if block else None
-    with ManagedFile(path, arguments.text("check"), arguments.text("reload"), warn, merge) as file:
+    with ManagedFile(path, arguments.text("check"), arguments.text("reload"), warn, merge, in_place) as file:
         draft = _Draft(arguments, path, block, file.before or b"")
         draft.safeguard.verify(draft.text, draft.left_out)
         with _signals_as_interrupts():  # unchecked text must not stay installed if the process is terminated

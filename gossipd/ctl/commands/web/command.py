@@ -11,7 +11,7 @@ from pwd import getpwuid
 from socket import gethostname
 from time import monotonic, strftime, time
 
-from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.web.cluster import Cluster
 from gossipd.ctl.commands.web.data import page_data
 from gossipd.ctl.commands.web.document import render_page
@@ -36,6 +36,8 @@ STOP_REASONS = {
 
 def run(arguments: Arguments) -> int:
     """Write the page to the --write file, or serve it until it is stopped, and return the exit status."""
+    if arguments.flag("in_place") and not arguments.text("write"):
+        raise UsageError("option --in-place needs --write")
     if since := arguments.text("since"):
         arguments.values["since"] = with_date(since, time())  # the server may run past midnight
         if warning := future_warning(since, time()):
@@ -45,7 +47,7 @@ def run(arguments: Arguments) -> int:
     if path := arguments.text("write"):
         page = render_page(page_data(history, arguments.text("since"), live=False))
         try:
-            save(path, page.encode())
+            save(path, page.encode(), arguments.flag("in_place"))
         except BrokenPipeError:
             pass  # a reader such as `head` may stop early
         except OSError as error:

@@ -4,44 +4,29 @@ from __future__ import annotations
 
 import os
 import stat
-from contextlib import suppress
-from secrets import token_hex
 
-from gossipd.in_place import IRREPLACEABLE
+from gossipd.files.links import LINKS_MAX, locate, resolve
+from gossipd.files.writer import write_file
 
-LINKS_MAX = 40  # Linux follows no more symbolic links than this
+NEW_FILE_MODE = 0o666
 
 
-def save(path: str, content: bytes) -> None:
-    """Write `content` to `path`, atomically if possible. Raises OSError.
-
-    Symbolic links are followed, and an existing file keeps its owner and permissions. A device, a pipe, a file with
-    several names and one that cannot be replaced are written in place.
-    """
+def save(path: str, content: bytes, in_place: bool = False) -> None:
+    """Write `content` to a file, device or pipe. All names of a file get the content. Raises OSError."""
+    resolve(path)  # Another user's link must not lead to one of this process's descriptors either.
     if (descriptor := _own_descriptor(path)) is not None:
         with open(descriptor, "wb", closefd=False) as file:
             file.write(content)
         return
-    try:
-        existing = open(os.open(path, os.O_WRONLY), "wb")  # this checks the permission, and does not truncate
-    except FileNotFoundError:
-        if path.endswith("/"):
-            raise
-        _replace(os.path.realpath(path), content, None)
-        return
-    with existing:
-        status = os.fstat(existing.fileno())
-        is_regular = stat.S_ISREG(status.st_mode)
-        if is_regular and status.st_nlink == 1:
-            try:
-                _replace(os.path.realpath(path), content, status)
-                return
-            except OSError as error:
-                if error.errno not in IRREPLACEABLE:
-                    raise
-        existing.write(content)
-        if is_regular:
-            existing.truncate()
+    with locate(path) as location:
+        if location.status():
+            with open(location.open(os.O_WRONLY), "wb") as file:  # This checks the permission, and does not truncate.
+                status = os.fstat(file.fileno())
+                if not stat.S_ISREG(status.st_mode):
+                    file.write(content)
+                    return
+            in_place = in_place or status.st_nlink > 1
+    write_file(path, content, NEW_FILE_MODE, in_place=in_place)
 
 
 def _own_descriptor(path: str) -> int | None:
@@ -54,25 +39,3 @@ def _own_descriptor(path: str) -> int | None:
             return int(name)
         path = os.path.join(directory, os.readlink(path))
     return None
-
-
-def _replace(path: str, content: bytes, old: os.stat_result | None) -> None:
-    """Write a temporary file with the attributes of the `old` file, if there is one, and rename it to `path`."""
-    temporary = os.path.join(os.path.dirname(path), f".gossipctl-{token_hex(8)}")
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666 if old is None else 0o600)
-    try:
-        with open(descriptor, "wb") as file:
-            if old is not None:
-                os.fchown(descriptor, old.st_uid, old.st_gid)
-                os.fchmod(descriptor, stat.S_IMODE(old.st_mode))
-                with suppress(OSError):  # these hold ACLs and SELinux labels, but not all file systems have them
-                    for name in os.listxattr(path):
-                        os.setxattr(descriptor, name, os.getxattr(path, name))
-            file.write(content)
-            file.flush()
-            os.fsync(descriptor)
-        os.replace(temporary, path)
-    except BaseException:
-        with suppress(OSError):
-            os.unlink(temporary)
-        raise

@@ -7,14 +7,13 @@ import subprocess
 
 import pytest
 
-from gossipd.client.operations.copy_script import copy_script
-from gossipd.model.exec_payload import compose_payload
+from gossipd.client.operations.copy_script import copy_payload
 
 
 @pytest.fixture(params=["sh", "bash"])
 def copy(request, tmp_path):
     def run(destination, content=b"new", before=b""):
-        payload = compose_payload(before + copy_script(destination, "it's", 0o755), content)
+        payload = before + copy_payload(destination, "it's", 0o755, content)
         environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path)}
         done = subprocess.run(
             [request.param, "-c", 'eval "$(cat)"'], input=payload, env=environment, capture_output=True

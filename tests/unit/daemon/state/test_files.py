@@ -13,6 +13,8 @@ import pytest
 from gossipd.daemon.state import files
 from gossipd.daemon.state.files import SMALL_FILE_BYTES_MAX, LockedFile, read_small_file, replace_file, try_replacing
 from gossipd.errors import GossipdError
+from gossipd.files import writer
+from gossipd.files.permissions import FilePermissions
 from tests.support.disks import small_disk
 from tests.support.require import need_root
 
@@ -61,7 +63,7 @@ def test_an_existing_file_keeps_its_owner(tmp_path):
 def test_if_the_owner_cannot_be_kept_and_the_file_is_not_writable_nothing_changes(tmp_path, monkeypatch):
     monkeypatch.setattr(files.os, "access", lambda path, mode: False)
     (tmp_path / "f").write_bytes(b"old")
-    monkeypatch.setattr(files.os, "geteuid", lambda: 4321)
+    monkeypatch.setattr(writer, "permissions_of", lambda path: FilePermissions(1234, 5678, 0o600, {}))
     monkeypatch.setattr(files.os, "fchown", raising(PermissionError(1, "Operation not permitted")))
     with pytest.raises(PermissionError):
         replace_file(str(tmp_path / "f"), b"new", 0o600)
@@ -69,7 +71,7 @@ def test_if_the_owner_cannot_be_kept_and_the_file_is_not_writable_nothing_change
 
 
 def raising(error: OSError):
-    def refuse(*arguments: object) -> None:
+    def refuse(*arguments: object, **options: object) -> None:
         raise error
 
     return refuse
@@ -176,10 +178,10 @@ def test_what_cannot_be_read_is_an_error_that_names_the_file(tmp_path, make, rea
 def test_a_file_that_cannot_be_opened_for_writing_is_still_read_and_locked(tmp_path, monkeypatch, number):
     real_open = os.open
 
-    def open_read_only(path: str, flags: int, mode: int) -> int:
+    def open_read_only(path: str, flags: int, mode: int = 0, **options) -> int:
         if flags & os.O_RDWR:
             raise OSError(number, "")
-        return real_open(path, flags, mode)
+        return real_open(path, flags, mode, **options)
 
     monkeypatch.setattr(files.os, "open", open_read_only)
     assert list(LockedFile(str(tmp_path / "none")).read()) == []
@@ -247,9 +249,9 @@ def test_a_file_is_never_without_a_lock_while_it_is_replaced(tmp_path, monkeypat
     file = a_file(tmp_path, b"1\n")
     rename, locked = os.replace, []
 
-    def replace(source: str, target: str) -> None:
+    def replace(source: str, target: str, **options) -> None:
         locked.append(is_locked(tmp_path / "f"))
-        rename(source, target)
+        rename(source, target, **options)
         locked.append(is_locked(tmp_path / "f"))
 
     monkeypatch.setattr(files.os, "replace", replace)
@@ -265,11 +267,11 @@ def test_a_file_that_is_replaced_between_open_and_lock_is_opened_again(tmp_path,
     def slow_lock(fd: int) -> bool:
         attempts.append(fd)
         if len(attempts) == 1:
-            replace_file(str(path), b"new\n", 0o600)  # locks too
+            replace_file(str(path), b"new\n", 0o600)
         return lock(fd)
 
     monkeypatch.setattr(files, "_try_lock", slow_lock)
-    assert list(LockedFile(str(path)).read()) == [b"new\n"] and len(attempts) == 3
+    assert list(LockedFile(str(path)).read()) == [b"new\n"] and len(attempts) == 2
     assert open_in(tmp_path) == ["f"]
 
 
@@ -351,14 +353,14 @@ def test_a_locked_file_has_its_mode_whether_a_read_or_a_replacement_creates_it(t
     assert {path.stat().st_mode for path in tmp_path.iterdir()} == {(tmp_path / "model").stat().st_mode}
 
 
-@pytest.mark.parametrize("differing", ["geteuid", "getegid"])
+@pytest.mark.parametrize("differing", ["uid", "gid"])
 def test_a_replacement_is_private_until_it_has_the_owner_and_group_of_the_old_file(tmp_path, monkeypatch, differing):
     (tmp_path / "f").touch()
-    old, changes = (tmp_path / "f").stat(), []
-    monkeypatch.setattr(files.os, differing, lambda: 4321)
+    old, changes = FilePermissions.of(f"{tmp_path}/f")._replace(**{differing: 4321}), []
+    monkeypatch.setattr(writer, "permissions_of", lambda path: old)
     monkeypatch.setattr(files.os, "fchown", lambda fd, *ids: changes.append((*ids, stat.S_IMODE(os.fstat(fd).st_mode))))
     replace_file(str(tmp_path / "f"), b"secret", 0o644)
-    assert changes == [(old.st_uid, old.st_gid, 0o600)]
+    assert changes == [(old.uid, old.gid, 0o600)]
 
 
 def test_a_file_is_read_in_chunks_to_its_end(tmp_path, monkeypatch):
@@ -401,22 +403,12 @@ def test_a_lock_is_respected_even_if_its_holder_cannot_be_looked_up(tmp_path, mo
         list(LockedFile(file.path).read())
 
 
-def test_a_replacement_gets_the_old_user_and_the_old_group_in_that_order(tmp_path, monkeypatch):
-    (tmp_path / "f").touch()
-    old, owners = SimpleNamespace(st_uid=1234, st_gid=5678, st_mode=stat.S_IFREG | 0o600), []
-    with monkeypatch.context() as patch:
-        patch.setattr(files.os, "stat", lambda path: old)
-        patch.setattr(files.os, "fchown", lambda fd, uid, gid: owners.append((uid, gid)))
-        replace_file(str(tmp_path / "f"), b"text", 0o600)
-    assert owners == [(1234, 5678)]
-
-
 def test_a_forbidden_rename_changes_neither_file(tmp_path, monkeypatch):
     for name in "ab":
         (tmp_path / name).write_text(name)
     monkeypatch.setattr(files.os, "replace", raising(PermissionError(errno.EACCES, "")))
     with pytest.raises(PermissionError):
-        files.rename_file(f"{tmp_path}/a", f"{tmp_path}/b")
+        writer.move_file(f"{tmp_path}/a", f"{tmp_path}/b")
     assert [(tmp_path / name).read_text() for name in "ab"] == ["a", "b"]
 
 
@@ -424,7 +416,7 @@ def test_a_forbidden_rename_changes_neither_file(tmp_path, monkeypatch):
 def test_a_secret_file_that_stays_readable_for_all_causes_a_warning(tmp_path, monkeypatch, caplog, mode, warns):
     (tmp_path / "f").write_text("longer")
     (tmp_path / "f").chmod(mode)
-    for name in ("replace", "chmod"):
+    for name in ("replace", "fchmod"):
         monkeypatch.setattr(files.os, name, raising(PermissionError(errno.EPERM, "")))
     replace_file(f"{tmp_path}/f", b"new", 0o600, keep_mode=False)
     assert ((tmp_path / "f").read_text(), "all users" in caplog.text) == ("new", warns)
@@ -432,7 +424,7 @@ def test_a_secret_file_that_stays_readable_for_all_causes_a_warning(tmp_path, mo
 
 @pytest.mark.parametrize("is_owner", [True, False])
 def test_a_secret_is_written_in_place_even_if_the_mode_cannot_change(tmp_path, monkeypatch, caplog, is_owner):
-    def refuse(*arguments):
+    def refuse(*arguments, **options):
         raise PermissionError(errno.EPERM, "Operation not permitted")
 
     path = tmp_path / "snapshot"

@@ -100,10 +100,10 @@ def test_the_hosts_recipe_takes_over_the_lines_of_the_earlier_one(render, file):
 
 @pytest.mark.parametrize("number", [errno.EROFS, errno.EACCES, errno.EPERM])
 def test_a_directory_that_cannot_be_written_is_named_and_matters_only_for_a_change(render, file, monkeypatch, number):
-    def open_without_creating(path, flags, *more, real=os.open):
+    def open_without_creating(path, flags, *more, real=os.open, **options):
         if flags & os.O_CREAT:
             raise OSError(number, "")
-        return real(path, flags, *more)
+        return real(path, flags, *more, **options)
 
     file.write_text(BLOCK)
     monkeypatch.setattr(os, "open", open_without_creating)

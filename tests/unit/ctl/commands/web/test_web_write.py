@@ -19,7 +19,7 @@ from tests.unit.daemon.rpc.fakes import a_member
 
 
 def failing(number):
-    def fail(*arguments):
+    def fail(*arguments, **options):
         raise OSError(number, os.strerror(number))
 
     return fail
@@ -123,7 +123,7 @@ def test_the_new_page_is_private_until_it_has_its_owner_and_complete_when_it_is_
     monkeypatch.setattr(os, "fsync", lambda descriptor: sizes.append(os.fstat(descriptor).st_size))
     save(str(old), b"new")
     after = old.stat()
-    assert (modes, sizes) == ([0o600], [3])
+    assert (modes, sizes[0]) == ([0o600] if os.geteuid() == 0 else [], 3)
     assert (after.st_uid, after.st_gid, os.getxattr(old, "user.note")) == (before.st_uid, before.st_gid, b"mine")
 
 
@@ -133,12 +133,11 @@ def test_a_file_system_without_attributes_gets_the_new_page(old, monkeypatch):
     assert old.read_text() == "new"
 
 
-def test_a_file_in_the_place_of_the_temporary_one_is_not_overwritten(old, monkeypatch):
-    monkeypatch.setattr("gossipd.ctl.commands.web.saving.token_hex", lambda size: "taken")
-    (old.parent / ".gossipctl-taken").symlink_to(old.name)
-    with pytest.raises(FileExistsError):
-        save(str(old), b"new")
-    assert old.read_text() == "the old page"
+def test_a_link_in_the_place_of_the_temporary_file_is_not_followed(old, monkeypatch):
+    monkeypatch.setattr(os, "urandom", lambda size: b"\xff")
+    (old.parent / ".gossipd-ff").symlink_to("../other")
+    save(str(old), b"new")
+    assert old.read_text() == "new" and not (old.parent.parent / "other").exists()
 
 
 def test_a_loop_of_links_is_an_error(tmp_path):

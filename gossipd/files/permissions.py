@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 # The kernel computes these attributes for each file, so they are neither copied nor compared.
 COMPUTED_ATTRIBUTES = ("security.ima", "security.evm")
+ACL_ATTRIBUTE = "system.posix_acl_access"
 
 
 class FilePermissions(NamedTuple):
@@ -32,13 +33,19 @@ class FilePermissions(NamedTuple):
         attributes = {name: os.getxattr(file, name) for name in names}
         return cls(status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode), attributes)
 
+    def with_only_mode(self, mode: int) -> FilePermissions:
+        """Return these permissions with another mode, and without an ACL that would grant more."""
+        attributes = {name: value for name, value in self.attributes.items() if name != ACL_ATTRIBUTE}
+        return self._replace(mode=mode, attributes=attributes)
+
     def apply(self, descriptor: int) -> None:
         """Give these permissions to an open file that is still private.
 
         Raises OSError if that fails. The steps are ordered so that a failure gives no other user access to the file.
         """
-        os.fchown(descriptor, self.uid, self.gid)
-        present = FilePermissions.of(descriptor).attributes
+        uid, gid, _, present = FilePermissions.of(descriptor)
+        if (uid, gid) != (self.uid, self.gid):  # The daemon's sandbox forbids the call itself.
+            os.fchown(descriptor, self.uid, self.gid)
         for name in present.keys() - self.attributes.keys():  # such as the default ACL of the directory
             os.removexattr(descriptor, name)
         # The ACL comes last, because it may remove this user's permission to write.
