@@ -39,7 +39,7 @@ class Location:
     def status(self) -> os.stat_result | None:
         """Return the status of the file, or None if it does not exist. Raises OSError."""
         with suppress(FileNotFoundError):
-            return os.lstat(self.name, dir_fd=self.directory)
+            return os.stat(self.name, dir_fd=self.directory, follow_symlinks=False)
         return None
 
     def walk(self, path: str, follow: bool) -> None:

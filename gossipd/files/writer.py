@@ -131,9 +131,14 @@ def remove_file(path: str) -> None:
 
 def read_if_exists(path: str) -> bytes | None:
     """Return the content of a regular file, or None if it does not exist."""
-    with suppress(FileNotFoundError), open_regular(path) as descriptor:
-        return _read_all(descriptor)
-    return None
+    try:
+        with open_regular(path) as descriptor:
+            return _read_all(descriptor)
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        error.filename = path
+        raise
 
 
 def permissions_of(path: str) -> FilePermissions | None:

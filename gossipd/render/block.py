@@ -8,11 +8,8 @@ from collections.abc import Collection
 from hashlib import sha256
 from typing import NamedTuple
 
+from gossipd.model.generated_files import DEFAULT_MARKER, marker_lines, positions
 from gossipd.render.managed_file import Rejected
-from gossipd.text import to_bytes
-
-MARK = "{mark}"
-DEFAULT_MARKER = f"# {MARK} gossipctl render"
 
 # Earlier `hosts` recipes marked each of their lines, or wrote the whole file with this heading.
 _EARLIER_SUFFIX = b"# by gossipctl render"
@@ -38,11 +35,10 @@ class Parts(NamedTuple):
 
 
 class Block:
-    """Finds and builds the block whose first and last lines are `marker`, with BEGIN and END in place of MARK."""
+    """Finds and builds the block whose first and last lines are `marker`, with BEGIN and END in place of {mark}."""
 
     def __init__(self, marker: str = DEFAULT_MARKER) -> None:
-        self._begin = to_bytes(marker.replace(MARK, "BEGIN"))
-        self._end = to_bytes(marker.replace(MARK, "END"))
+        self._begin, self._end = marker_lines(marker)
         self._is_default = marker == DEFAULT_MARKER
         # The names of the hidden files have this suffix, so that each block of a file has its own records.
         self.suffix = "" if self._is_default else f".{sha256(self._begin).hexdigest()[:8]}"
@@ -50,7 +46,7 @@ class Block:
     def is_in(self, content: bytes) -> bool:
         """Return True if `content` has one of the marker lines."""
         lines = content.removeprefix(BOM_UTF8).splitlines()
-        return bool(_positions(lines, self._begin) or _positions(lines, self._end))
+        return bool(positions(lines, self._begin) or positions(lines, self._end))
 
     def split(self, content: bytes, member_lines: Collection[bytes] = ()) -> Parts:
         """Divide a file's content. Raises Rejected unless it is clear where the block is.
@@ -61,8 +57,8 @@ class Block:
             raise Rejected("it has NUL bytes, so it is damaged or is UTF-16 text")
         bom = BOM_UTF8 if content.startswith(BOM_UTF8) else b""
         lines = content.removeprefix(bom).splitlines(keepends=True)
-        begins = _positions(lines, self._begin)
-        ends = _positions(lines, self._end)
+        begins = positions(lines, self._begin)
+        ends = positions(lines, self._end)
         inside: set[int] = set()
         if len(begins) == len(ends) == 1 and begins < ends:
             inside.update(range(begins[0], ends[0] + 1))
@@ -95,9 +91,3 @@ class Block:
     def merge(self, wanted: bytes, present: bytes) -> bytes:
         """Return the `present` content with the block of `wanted`. Raises Rejected."""
         return self.split(present).with_block(self.split(wanted).block)
-
-
-def _positions(lines: list[bytes], marker: bytes) -> list[int]:
-    """Return the indices of the lines that equal `marker`, whatever an editor has done to their white space."""
-    wanted = b"".join(marker.split())
-    return [number for number, line in enumerate(lines) if b"".join(line.split()) == wanted]

@@ -101,7 +101,7 @@ class ManagedFile:
         self.before = read_if_exists(path)  # None if the file does not exist yet
         self._expected = self.before  # the content of the file, unless another program has changed it
         self._is_edited = False
-        self._interrupted = os.path.exists(self._old_path)  # the previous run did not finish its check or reload
+        self.interrupted = os.path.exists(self._old_path)  # the previous run did not finish its check or reload
         permissions = permissions_of(path)
         is_created = permissions is not None and CREATED_XATTR in permissions.attributes
         self._saves_original = bool(self.before) and not is_created and not os.path.exists(self._original_path)
@@ -115,13 +115,13 @@ class ManagedFile:
         remove_file(self._new_path)
         if self._uncommitted:
             self._roll_back()
-            if self._interrupted:  # keep `.FILE.old` as a marker, because the earlier run's reload is still due
+            if self.interrupted:  # keep `.FILE.old` as a marker, because the earlier run's reload is still due
                 create_copy(self._old_path, read_if_exists(self._path) or b"", self._path)
 
     def check(self, text: bytes, again: bool = False) -> None:
         """Run the check command on `text`, unless its result is known and `again` is False. Raises CheckFailed."""
         # Unchanged text needs no check, unless another text was checked first: the check may now reject everything.
-        is_known_good = text == self.before and not self._interrupted and not self._check_statuses
+        is_known_good = text == self.before and not self.interrupted and not self._check_statuses
         if not self._check_command or is_known_good:
             return
         digest = sha256(text).digest()
@@ -139,7 +139,7 @@ class ManagedFile:
 
         Raises ClientError or OSError on failure, and the file then has its previous content.
         """
-        if text == self.before and not self._interrupted:
+        if text == self.before and not self.interrupted:
             return False
         self._install(text)
         self._uncommitted = False  # if this run is interrupted from now on, the text stays and the next run reloads
@@ -159,10 +159,10 @@ class ManagedFile:
     def _install(self, text: bytes) -> None:
         """Put `text` into the real file, first saving the previous text and, if necessary, the original."""
         if not self._uncommitted:
-            if not self._interrupted:
+            if not self.interrupted:
                 create_copy(self._old_path, self.before or b"", self._path)
             self._uncommitted = True
-            if self._saves_original and not self._interrupted:
+            if self._saves_original and not self.interrupted:
                 create_copy(self._original_path, self.before or b"", self._path)
         self._write(text)
 
@@ -186,7 +186,7 @@ class ManagedFile:
 
     def _roll_back(self) -> None:
         """Restore the saved text, or remove the file if it did not exist, and delete the backup copies."""
-        self._is_edited = self._is_edited or self._interrupted or read_if_exists(self._path) != self._expected
+        self._is_edited = self._is_edited or self.interrupted or read_if_exists(self._path) != self._expected
         if self._merge and self._is_edited:
             self._write(read_if_exists(self._old_path) or b"")
         elif self.before is None:

@@ -18,7 +18,7 @@ MODULES = {
     for path in sorted(PACKAGE.rglob("*.py"))
 }
 
-COMMAND_LINE = "ctl.cli.arguments"  # `gossipd --check` reads a script's render commands exactly as gossipctl does.
+COMMAND_LINE = "ctl.cli"  # `gossipd --check` reads a script's render commands exactly as gossipctl does.
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
     # Each package or module of gossipd/, and the others that it may import.
     "cpython": (),

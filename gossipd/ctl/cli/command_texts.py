@@ -403,7 +403,7 @@ TEXTS = {
         description=(
             "Each member replaces DEST atomically, through its handler for exec. DEST begins with / or '~/'. If it is "
             "a directory, the file keeps its name, and if it is a symbolic link, the target is replaced. An existing "
-            "file keeps its owner and mode. A new one belongs to the handler's user, and gets the mode of FILE, but "
+            "file keeps its permissions. A new one belongs to the handler's user, and gets the mode of FILE, but "
             "at most 755.\ngossipd-limits(7) limits the size of FILE. "
             "Every member can read what is sent, so a file that is not "
             "readable by all or contains a private key is refused. The selection of members, batches and exit "

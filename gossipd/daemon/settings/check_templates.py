@@ -7,8 +7,11 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from gossipd.config.handlers import Handler
+from gossipd.core.event_filters import QUERY, USER
 from gossipd.ctl.cli.arguments import Arguments, UsageError, parse
+from gossipd.ctl.cli.render_part import rendered_part
 from gossipd.daemon.handlers.launch.user import HandlerError, User
+from gossipd.model.generated_files import MARKER_ADVICE, GeneratedPart
 from gossipd.render.shell_script import RenderCommand, needs_expansion, render_commands
 from gossipd.render.validation import TemplateFindings, compile_with_includes
 
@@ -20,15 +23,36 @@ class HandlerTemplates(TemplateFindings):
         """The handlers' scripts start in `directory`."""
         super().__init__()
         self._directory = directory
+        self._parts: list[tuple[str, GeneratedPart]] = []  # Each comes with the script that writes it.
 
     def check(self, handlers: Iterable[Handler]) -> None:
         """Compile the templates of these handlers, and add the results."""
+        handlers = list(handlers)
+        for handler in handlers:
+            if any(kind not in (USER, QUERY) for kind, _ in handler.filters):  # Others may switch a file on request.
+                self._find_clashes(handler.script)
         for script, user in dict.fromkeys((handler.script, handler.user) for handler in handlers):
             found = validate_templates(script, self._directory)
             _add_new(self.compiled, found.compiled)
             _add_new(self.errors, found.errors)
             _add_new(self.warnings, [*found.warnings, *_permission_warnings(found.compiled, user)])
             _add_new(self.skipped, found.skipped)
+
+    def _find_clashes(self, script: str) -> None:
+        """Warn if this script writes the same part of a file as an earlier one."""
+        for command in render_commands(script, self._directory):
+            arguments = _parse_render(command, TemplateFindings())
+            if not arguments or arguments.flag("diff"):
+                continue
+            template, path = (os.path.join(command.directory, word) for word in arguments.words)
+            if needs_expansion(path) or {"$", "`"} & set(arguments.text("marker")):
+                continue
+            part = rendered_part(arguments, template, os.path.realpath(path))
+            for other_script, other in self._parts:
+                if other_script != script and part.clashes_with(other):
+                    clash = f"two handlers overwrite each other in {part.path}, from {other.source} and {part.source}"
+                    _add_new(self.warnings, [f"{clash}: {MARKER_ADVICE}"])
+            self._parts.append((script, part))
 
 
 def validate_templates(script: str, directory: str) -> TemplateFindings:

@@ -3,6 +3,7 @@
 `selection.py` selects the members, `rejections.py` finds those that the template or the --check command rejects, and
 `safeguard.py` refuses a text that has lost all its servers. In `gossipd/render/`, `template.py` renders the text,
 `block.py` fits it between the administrator's own lines, and `managed_file.py` replaces the file safely.
+`authorship.py` records who wrote which part of the file.
 """
 
 from __future__ import annotations
@@ -16,13 +17,15 @@ from functools import partial
 
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.cli.arguments import Arguments, UsageError
+from gossipd.ctl.cli.render_part import rendered_part
 from gossipd.ctl.text.names import names_by_reason
 from gossipd.ctl.text.output import CommandFailed, Exit, warn, write_error
 from gossipd.files.links import ForeignLink, resolve
 from gossipd.files.writer import read_if_exists
+from gossipd.model.generated_files import MARK
 from gossipd.model.left_out import left_out_line
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
-from gossipd.render.block import MARK, Block, Parts
+from gossipd.render.block import Block, Parts
 from gossipd.render.jinja_install import jinja2_install_command
 from gossipd.render.managed_file import ManagedFile, Rejected, lock_directory
 from gossipd.text import printable
@@ -32,6 +35,7 @@ try:
 except ImportError:
     raise CommandFailed(Exit.ERROR, "render needs Jinja2:", jinja2_install_command()) from None
 else:
+    from gossipd.ctl.commands.render.authorship import Authorship
     from gossipd.ctl.commands.render.rejections import render_without_rejected, without, without_bad_values
     from gossipd.ctl.commands.render.safeguard import Safeguard
     from gossipd.ctl.commands.render.selection import record_failures, select_members
@@ -91,8 +95,13 @@ class _Draft:
             self.text, bad_values = without_bad_values(members, self._template.render)
         except TemplateBug as error:  # The template may need at least one member.
             raise TemplateBug("; ".join(filter(None, (str(error), self.selection.why_empty)))) from None
-        if not block and Block().is_in(before) and not Block().is_in(self.text.encode()):
-            raise Rejected("it has a managed block: add --block, or remove the marker lines to replace the whole file")
+        self.authorship = Authorship(rendered_part(arguments, arguments.words[0], path), before)
+        if not block:
+            self.authorship.verify_whole(self.text.encode())
+        elif before == self.text.encode():  # The file was rendered as a whole, and now becomes the block.
+            self._parts = Parts(b"", before, b"")
+        elif not self._parts.block:
+            self.authorship.verify_new_block(self.text.encode(), self.selection.everyone)
         self.left_out = bad_values | dict.fromkeys(self.selection.misnamed, "not a host name")
         self.safeguard = Safeguard(arguments, self._template, self.selection, self.records_path, old_text)
 
@@ -147,11 +156,20 @@ def _update_file(arguments: Arguments, path: str, block: Block | None) -> None:
     with ManagedFile(path, arguments.text("check"), arguments.text("reload"), warn, merge, in_place) as file:
         draft = _Draft(arguments, path, block, file.before or b"")
         draft.safeguard.verify(draft.text, draft.left_out)
+        saved_edit = "" if file.interrupted else draft.authorship.save_edit(draft.content(draft.text))
         with _signals_as_interrupts():  # unchecked text must not stay installed if the process is terminated
             has_rejected = draft.check(file)
         draft.warn_of_gaps()
         if file.update(draft.content(draft.text)):
             sys.stdout.write(f"{path}: written\n")
+            for warning in draft.authorship.warnings():
+                warn(f"warning: {warning}")
+            if saved_edit:
+                warn(f"another program had changed the file; that version is saved in {saved_edit}")
+    try:
+        draft.authorship.record(draft.content(draft.text))
+    except OSError as error:
+        warn(f"warning: cannot record what was written into {path}: {error.strerror}")
     if os.environ.get("SERF_EVENT") == "members":
         _report_to_daemon(draft, path, has_rejected)
     try:
@@ -166,6 +184,7 @@ def _update_file(arguments: Arguments, path: str, block: Block | None) -> None:
 
 def _report_to_daemon(draft: _Draft, path: str, has_rejected: bool) -> None:
     """Print the lines that the daemon which runs this handler turns into troubles."""
+    write_error(draft.authorship.part.line())
     # The threshold may keep a member whose instance is not used, for example because it was drained.
     if kept := sum(member["name"] in draft.selection.failures for member in draft.selection.records):
         write_error(f"{KEEPS_FAILED_MEMBERS} {printable(path)}, because they outnumber the live ones: {kept}\n")

@@ -25,6 +25,7 @@ from gossipd.core.events import MEMBER_FAILED, MEMBER_LEAVE, MEMBER_REAP, MEMBER
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.alerter import Alerter, AlertSources, trouble_handlers
 from gossipd.daemon.handlers.dispatch.executor import Executor, SaveSnapshot
+from gossipd.daemon.handlers.dispatch.file_watcher import FileWatcher
 from gossipd.daemon.handlers.dispatch.reconciler import Reconciler
 from gossipd.daemon.handlers.dispatch.standby import Standby
 from gossipd.daemon.handlers.launch.environment import has_safe_name
@@ -96,6 +97,7 @@ class Dispatcher:
         self._bodies_bytes = 0  # This is what counts towards BODIES_BYTES_MAX.
         self._held_output_bytes = 0  # The long outputs that wait for other scripts of their queries have this size.
         self._reconcilers: dict[Handler, Reconciler] = {}
+        self._file_watchers: list[FileWatcher] = []
         self._alert_sources = alert_sources
         self._alerters: dict[str, Alerter] = {}
         self._standby = Standby(engine, readiness, tasks, self._run_once_handlers)
@@ -148,7 +150,9 @@ class Dispatcher:
                 self._reconcilers.pop(handler).stop()
         for handler in wanted:
             if handler not in self._reconcilers:
-                reconciler = Reconciler(self._engine, handler, self._executor, self._readiness, self._standby)
+                reconciler = Reconciler(
+                    self._engine, handler, self._executor, self._readiness, self._standby, self._file_watchers
+                )
                 self._reconcilers[handler] = reconciler
                 self._tasks.start(reconciler.run)
 

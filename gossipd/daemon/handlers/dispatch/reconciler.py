@@ -25,6 +25,7 @@ that runs `gossipctl render` could only fail. The first run after the next start
 
 The script's file is out of date from a change until the end of the next successful run. That is a fault if a run fails
 (faults.py reports this), if step 2 or step 4 takes too long, or if the panic threshold keeps failed members in it.
+Between runs, file_watcher.py looks for changes by other programs.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ import logging
 import re
 from copy import copy
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from math import inf
 
@@ -44,6 +46,7 @@ from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.executor import Executor
 from gossipd.daemon.handlers.dispatch.faults import WAIT_MAX_S
+from gossipd.daemon.handlers.dispatch.file_watcher import FileWatcher
 from gossipd.daemon.handlers.dispatch.standby import Standby
 from gossipd.daemon.handlers.launch.environment import has_safe_name
 from gossipd.daemon.handlers.launch.log_text import abbreviate
@@ -76,7 +79,13 @@ class Reconciler:
     """Runs the script of one `members` handler at the start and after changes, one run at a time."""
 
     def __init__(
-        self, engine: Engine, handler: Handler, executor: Executor, readiness: ViewReadiness, standby: Standby
+        self,
+        engine: Engine,
+        handler: Handler,
+        executor: Executor,
+        readiness: ViewReadiness,
+        standby: Standby,
+        watchers: list[FileWatcher],
     ) -> None:
         self._engine = engine
         self._handler = handler
@@ -86,6 +95,7 @@ class Reconciler:
         self._first = ""  # With `once`, this is the member that was last found to run the script.
         self._wait_ends_at = engine.clock() + ONCE_WAIT_MAX_S
         self._handler_faults = executor.faults
+        self._files = FileWatcher(watchers, engine.faults, partial(executor.faults.fault, handler), self.request_run)
         self._changed = trio.Event()
         self._failures: dict[str, Failure] = {}  # `serving_members` carries this from one run to the next.
         self._scope = trio.CancelScope()
@@ -110,6 +120,7 @@ class Reconciler:
         """Run the script whenever it is due, until `stop` is called or the daemon begins to stop."""
         with self._scope:
             async with open_tasks(self._engine.guard) as tasks:
+                tasks.start_loop(self._files.run)
                 tasks.start_loop(self._reconcile)
 
     async def _reconcile(self) -> None:
@@ -122,11 +133,13 @@ class Reconciler:
                 await self._wait_for_change(doubts)
             await (self._wait_for_cluster() if self._handler.once else self._wait_until_ready())
             if self._stopped or self._engine.life.end_requested.is_set():
+                self._scope.cancel()
                 return
             self._changed = trio.Event()
             doubts = NO_DOUBTS if self._handler.once else self._readiness.doubts()
             if self._handler.once and not self._is_first():
                 self._clear_faults("panic", "left out")
+                self._files.watch(b"")
                 self._handler_faults.note_standby(self._handler)
                 retry_s = 0.0
                 continue
@@ -135,6 +148,7 @@ class Reconciler:
             result = await self._run_script(event)
             is_done = False
             if result is not None and result.succeeded:
+                self._files.watch(result.output)
                 self._report_panic_threshold(event, result)
                 left_out = read_left_out(result.output)
                 self._report_left_out(left_out)
@@ -186,6 +200,7 @@ class Reconciler:
 
         def on_start() -> None:
             self._script_is_running = True
+            self._files.pause()
 
         ticket = self._executor.enqueue(self._handler, members=[])
         self._has_unfinished_run = True

@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from gossipd.client.operations.copy_script import copy_payload
+from gossipd.model.exec_payload import logged_command
 
 
 @pytest.fixture(params=["sh", "bash"])
@@ -57,3 +58,10 @@ def test_a_write_that_fails_leaves_the_old_file(copy, tmp_path):
     (tmp_path / "file").write_text("old")
     assert copy("~/file", bytes(5000), before=b"trap '' XFSZ; ulimit -f 1\n")[0] == 1
     assert (tmp_path / "file").read_text() == "old"
+
+
+def test_the_log_has_the_destination_and_the_size_but_never_the_content():
+    payload = copy_payload("/it's", "name", 0o644, b"secret")
+    assert logged_command(payload).startswith("input_bytes=6 command=") and "dest=" in logged_command(payload)
+    unrecognized = logged_command(payload + b"id")
+    assert unrecognized.startswith("command=") and "c2VjcmV0" not in unrecognized

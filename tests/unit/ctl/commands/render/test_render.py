@@ -28,6 +28,11 @@ from tests.unit.daemon.rpc.fakes import a_member
 LINES = "{% for m in members %}\n{{ m.name }} {{ m.host }}:{{ m.tags.port | int(80) }}\n{% endfor %}\n"
 
 
+def listed(directory):
+    """Return the names in a directory, without the record that every generated file has."""
+    return [name for name in os.listdir(directory) if name != ".file.written"]
+
+
 def test_the_file_has_the_members_that_neither_left_nor_failed(render, daemon):
     daemon.backend.member_list += [a_member("delta", 14, "left"), a_member("eta", 15, "failed")]
     assert render(LINES) == (0, "", "alpha 192.0.2.11:80\nbeta 192.0.2.12:80\ngamma 192.0.2.13:80\n")
@@ -90,8 +95,8 @@ def test_a_members_handler_prints_that_failed_members_stay_so_that_the_daemon_ca
     assert render(NAMES)[1] == ""
     monkeypatch.setenv("SERF_EVENT", "members")
     err = render(NAMES)[1]
-    assert err.startswith(KEEPS_FAILED_MEMBERS) and err.endswith(": 2\n")
-    assert render(NAMES, "--failed")[1] == ""
+    assert err.splitlines()[1].startswith(KEEPS_FAILED_MEMBERS) and err.endswith(": 2\n")
+    assert KEEPS_FAILED_MEMBERS not in render(NAMES, "--failed")[1]
 
 
 def test_a_member_that_failed_long_ago_stays_out_when_the_live_ones_lose_their_tag(
@@ -104,7 +109,7 @@ def test_a_member_that_failed_long_ago_stays_out_when_the_live_ones_lose_their_t
     daemon.backend.member_list[0] = a_member("a", 1)
     assert render(NAMES, "--tag", "role=web")[2] == ""
     daemon.backend.member_list[1] = a_member("b", 2, tags=web)
-    assert render(NAMES, "--tag", "role=web")[2] == "b" and set(os.listdir(tmp_path / "etc")) == {
+    assert render(NAMES, "--tag", "role=web")[2] == "b" and set(listed(tmp_path / "etc")) == {
         "file",
         ".file.members",
     }
@@ -220,7 +225,7 @@ def test_the_list_is_fetched_until_its_length_is_steady_but_at_most_three_times(
 def test_a_damaged_record_of_failures_is_ignored_with_a_warning(render, tmp_path, record):
     (tmp_path / "etc/.file.failed").write_text(record)
     code, err, text = render(NAMES)
-    assert (code, text, set(os.listdir(tmp_path / "etc"))) == (
+    assert (code, text, set(listed(tmp_path / "etc"))) == (
         0,
         "alpha,beta,gamma",
         {"file", ".file.members"},
@@ -426,18 +431,18 @@ def test_the_check_gets_the_new_text_before_the_file_changes(render, tmp_path):
 
 def test_a_check_without_a_file_name_sees_the_new_text_and_a_refused_text_is_rolled_back(render, tmp_path):
     options = "--check", f"! grep -q broken {tmp_path}/etc/file", "--reload", f"echo x >>{tmp_path}/reloads"
-    assert render("broken\n", *options)[0] == 1 and os.listdir(tmp_path / "etc") == []
+    assert render("broken\n", *options)[0] == 1 and listed(tmp_path / "etc") == []
     assert render("good\n", *options)[::2] == (0, "good\n")
     assert render("broken\n", *options)[::2] == (1, "good\n")
     (tmp_path / "etc/file").write_text("broken\n")
     assert render("corrected\n", *options)[::2] == (0, "corrected\n")
-    assert (tmp_path / "reloads").read_text() == "x\nx\n" and os.listdir(tmp_path / "etc") == ["file"]
+    assert (tmp_path / "reloads").read_text() == "x\nx\n" and listed(tmp_path / "etc") == ["file"]
 
 
 def test_a_check_without_a_file_name_leaves_members_out_without_a_needless_reload(render, tmp_path):
     options = "--check", f"! grep -q beta {tmp_path}/etc/file", "--reload", f"echo x >>{tmp_path}/reloads"
     assert [render(NAMES, *options)[::2] for _ in range(2)] == [(0, "alpha,gamma")] * 2
-    assert (tmp_path / "reloads").read_text() == "x\n" and set(os.listdir(tmp_path / "etc")) == {
+    assert (tmp_path / "reloads").read_text() == "x\n" and set(listed(tmp_path / "etc")) == {
         "file",
         ".file.members",
     }
@@ -478,7 +483,7 @@ def test_the_new_text_is_still_checked_if_render_is_killed_during_the_check(rend
 def test_the_original_file_is_saved_when_it_is_first_replaced(render, tmp_path):
     (tmp_path / "etc/file").write_text("by hand\n")
     (tmp_path / "etc/file").chmod(0o600)
-    assert render("a\n", "--reload", "false")[0] == 1 and os.listdir(tmp_path / "etc") == ["file"]
+    assert render("a\n", "--reload", "false")[0] == 1 and listed(tmp_path / "etc") == ["file"]
     assert render("a\n") == (0, f"gossipctl: the original content is saved in {tmp_path}/etc/.file.orig\n", "a\n")
     assert render("b\n") == (0, "", "b\n")
     kept = tmp_path / "etc/.file.orig"
@@ -548,21 +553,21 @@ def test_the_reload_command_runs_only_after_a_change(render, tmp_path):
     for text in ("a\n", "a\n", "b\n"):
         assert render(text, *reload)[0] == 0
     assert (tmp_path / "log").read_text() == "a\nb\n"
-    assert os.listdir(tmp_path / "etc") == ["file"]
+    assert listed(tmp_path / "etc") == ["file"]
 
 
 def test_after_a_failed_reload_the_old_text_is_restored_and_reloaded(render, tmp_path):
     render("a\n")
     reload = "--reload", f"cat {tmp_path}/etc/file >>{tmp_path}/log; grep a {tmp_path}/etc/file"
     assert render("b\n", *reload)[::2] == (1, "a\n")
-    assert (tmp_path / "log").read_text() == "b\na\n" and os.listdir(tmp_path / "etc") == ["file"]
+    assert (tmp_path / "log").read_text() == "b\na\n" and listed(tmp_path / "etc") == ["file"]
 
 
 def test_an_interrupted_reload_is_repeated_by_the_next_run(render, tmp_path):
     (tmp_path / "etc/file").write_text("new\n")
     (tmp_path / "etc/.file.old").write_text("old\n")
     assert render("new\n", "--reload", f"touch {tmp_path}/reloaded")[0] == 0
-    assert (tmp_path / "reloaded").exists() and os.listdir(tmp_path / "etc") == ["file"]
+    assert (tmp_path / "reloaded").exists() and listed(tmp_path / "etc") == ["file"]
     (tmp_path / "etc/.file.old").write_text("old\n")
     assert render("new\n", "--reload", f"grep old {tmp_path}/etc/file")[::2] == (1, "old\n")
 
@@ -616,7 +621,7 @@ def test_a_copy_that_cannot_be_written_is_not_left_behind(render, tmp_path, monk
     monkeypatch.setattr(os, "fsync", fsync)
     code, err, text = render("new\n")
     assert (code, text) == (1, "old\n") and os.strerror(errno.EIO) in err
-    assert not {".file.old", ".file.orig", ".file.new"} & set(os.listdir(tmp_path / "etc"))
+    assert not {".file.old", ".file.orig", ".file.new"} & set(listed(tmp_path / "etc"))
 
 
 @pytest.mark.slow
@@ -635,7 +640,7 @@ def test_a_full_disk_leaves_the_old_content_even_at_a_mount_point(render, tmp_pa
             assert render("newer\n")[::2] == (0, "newer\n")
         finally:
             subprocess.run(["umount", tmp_path / "etc/file"], check=True)
-    assert sorted(os.listdir(tmp_path / "etc")) == [".file.orig", "file"]
+    assert sorted(listed(tmp_path / "etc")) == [".file.orig", "file"]
     assert (tmp_path / "etc/.file.orig").read_text() == "old\n"
 
 

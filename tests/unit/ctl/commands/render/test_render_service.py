@@ -49,15 +49,17 @@ def test_the_panic_threshold_counts_the_members_with_the_service(render, members
     members[1:3] = [a_member(f"other{host}", host) for host in range(20, 30)]
     members += [failed("x", 4, 100, tags=UP), failed("y", 5, 101, tags=UP)]
     _, err, text = render(NAMES, *WEB)
-    assert text == "a,x,y" and err.startswith(KEEPS_FAILED_MEMBERS) and err.endswith(": 2\n")
+    assert text == "a,x,y" and err.splitlines()[1].startswith(KEEPS_FAILED_MEMBERS) and err.endswith(": 2\n")
     members[-1] = a_member("y", 5, tags=UP)
-    assert render(NAMES, *WEB) == (0, "", "a,y")
+    code, err, text = render(NAMES, *WEB)
+    assert (code, text) == (0, "a,y") and KEEPS_FAILED_MEMBERS not in err
 
 
 def test_failed_members_whose_instances_are_not_used_are_not_reported_as_kept(render, members, monkeypatch):
     monkeypatch.setenv("SERF_EVENT", "members")
     members[1:3] = [failed("x", 4, 100, tags=DRAINED), failed("y", 5, 101, tags=DOWN)]
-    assert render(NAMES, *WEB) == (0, "", "a")
+    code, err, text = render(NAMES, *WEB)
+    assert (code, text) == (0, "a") and KEEPS_FAILED_MEMBERS not in err
 
 
 @pytest.mark.parametrize("name", ["Web", "web,api", "web.service", "-", "w" * 33, " "])
