@@ -31,3 +31,29 @@ def test_three_commands_make_a_cluster_that_survives_a_power_cut_and_a_full_rebo
             machine.boot()
         wait_until_whole(network)
         web3.wait(ONE_KEY, WITHIN_S)
+
+
+def test_an_overwritten_file_and_a_lost_keyring_are_reported_with_commands_that_repair_them(installed):
+    with Booted(["web1", "web2"], layers=installed) as network:
+        web1, web2 = network.machines.values()
+        web2.write("/etc/gossipd/names.j2", "{% for m in members %}\n{{ m.name }}\n{% endfor %}\n")
+        web2.write("/etc/private", "own\n", 0o600)
+        script = "for f in /etc/public /etc/private; do gossipctl render --block /etc/gossipd/names.j2 $f; done"
+        web2.write("/etc/gossipd/names.toml", f'[[handler]]\non = ["members"]\nuser = "root"\nrun = "{script}"\n')
+        line = web1.run("gossipctl invite --uses 2 2>/dev/null").strip()
+        web2.run(line)
+        is_right = "grep web1 /etc/public && grep web1 /etc/private && gossipctl status"
+        web2.wait(is_right, 30)
+        # The handler may still have a run ahead of it, which would undo a single change.
+        overwrite = "sed -i s/web1/edit/ $(grep -l web1 /etc/public /etc/private) 2>/dev/null"
+        web2.wait(f"{overwrite}; gossipctl status | grep '/etc/private.*/etc/public'", 60)
+        assert "gossipctl reload" in web2.output("gossipctl status")
+        web2.run("grep edit /etc/public && gossipctl reload")
+        web2.wait(is_right, 30)
+
+        web2.run("systemctl stop gossipd; rm /var/lib/gossipd/keyring; ! systemctl start gossipd")
+        web2.wait("gossipctl status 2>&1 | grep 'keyring is missing.*journalctl'", WITHIN_S)
+        web2.run(web2.wait("journalctl -o cat -u gossipd | grep keygen", WITHIN_S))
+        assert "joined: 2 members, encrypted" in web2.run(line)
+        web2.run("install -Dm600 /var/lib/gossipd/keyring /etc/credstore/gossipd.key")
+        assert "/etc/credstore/gossipd.key" in web2.run("apt-get purge -y gossipd 2>&1")

@@ -9,6 +9,7 @@ after taking it:
 * The new file is built in a directory of the script's own.
 
 Only GNU's cp is known to copy ACLs and extended attributes. With other tools, the script uses Python if it can.
+A mount point is recognized beforehand, because the mv of uutils would overwrite it without a way back.
 """
 
 from __future__ import annotations
@@ -94,6 +95,7 @@ if [ -e "./$name" ]; then
   if printf %s "$2" | base64 -d 2>/dev/null | cmp -s - "$old" && [ "$(stat -Lc %s "$old")" = "$size" ]; then
     printf 'unchanged %s\\n' "$dest"; exit
   fi
+  [ "$(grep -s mnt_id /proc/self/fdinfo/3)" = "$(grep -s mnt_id /proc/self/fdinfo/4 4<.)" ] || in_place=yes
   [ -w . ] || { in_place=yes; if [ -w /dev/shm ]; then resolve /dev/shm/; else resolve /tmp/; fi; }
 fi
 trap 'exit 143' TERM
