@@ -72,6 +72,16 @@ def write_file(
     return ""
 
 
+def recreate_file(
+    path: str, data: bytes, permissions: FilePermissions | int, prepare: Callable[[int], None] | None = None
+) -> None:
+    """Atomically replace any file or link at `path` with a new file that inherits nothing from it."""
+    temporary = f"{path}.new"
+    with _removed_on_error(temporary):
+        create_file(temporary, data, permissions, prepare=prepare)
+        rename_file(temporary, path)
+
+
 def create_file(
     path: str,
     data: bytes,
@@ -193,7 +203,8 @@ def _overwrite(path: str, data: bytes, mode: int | None) -> None:
             with suppress(OSError):
                 os.fchmod(descriptor, mode)
         before = _read_all(descriptor) if is_readable else None
-        old_length = os.fstat(descriptor).st_size
+        status = os.fstat(descriptor)
+        old_length = status.st_size
         try:
             _write_from_start(descriptor, data, old_length)
         except BaseException:
@@ -201,6 +212,10 @@ def _overwrite(path: str, data: bytes, mode: int | None) -> None:
             if before is not None:
                 _write_from_start(descriptor, before, old_length)
             raise
+        finally:
+            if os.fstat(descriptor).st_mode != status.st_mode:  # A write clears the setuid and setgid bits.
+                with suppress(OSError):
+                    os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
 
 
 def _write_from_start(descriptor: int, text: bytes, old_length: int) -> None:

@@ -25,8 +25,8 @@ from gossipd.files.writer import (
     move_file,
     permissions_of,
     read_if_exists,
+    recreate_file,
     remove_file,
-    rename_file,
     write_file,
 )
 
@@ -205,8 +205,7 @@ def replace_state_file(path: str, text: bytes | None, mode: int = NEW_FILE_MODE)
     if text is None:
         remove_file(path)
     elif not os.access(path, os.R_OK) or text != read_if_exists(path):
-        create_file(f"{path}.new", text, mode)
-        rename_file(f"{path}.new", path)
+        recreate_file(path, text, mode)
 
 
 def create_copy(path: str, text: bytes, like: str) -> None:

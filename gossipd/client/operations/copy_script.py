@@ -57,8 +57,8 @@ _WRITE = """\
 keep_permissions() {
   chown "$(stat -Lc %u:%g "$old")" new || return
   if cp --version | grep -q 'GNU coreutils'; then
-    cp --attributes-only --preserve=mode,xattr "$old" new && cp --attributes-only --preserve=all \\
-      --no-preserve=timestamps,ownership "$old" new || return
+    cp --attributes-only --preserve=mode,xattr "$old" new && chmod u+w new &&
+      cp --attributes-only --preserve=all --no-preserve=timestamps,ownership "$old" new || return
   else
     python3 -Ic 'import os, sys
 old = sys.argv[1]
@@ -76,8 +76,10 @@ overwrite() {
     case $directory_owner in 0|"$(stat -Lc %u "$old")") ;; *) foreign "$dest";; esac
   fi
   cat "$old" >before || fail "cannot save the content of $dest"
+  mode=$(stat -Lc %a "$old")
   trap '' TERM HUP INT
   put new || { put before || fail "$dest could not be restored"; fail "cannot write $dest"; }
+  [ "$(stat -Lc %a "$old")" = "$mode" ] || chmod "$mode" "$old" || :
   sync "$old"
   note=" in place"
 }

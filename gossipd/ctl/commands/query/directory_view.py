@@ -36,7 +36,8 @@ class DirectoryView(View):
         self._temporary = os.path.join(path, f".gossipctl-{os.urandom(8).hex()}")
         try:
             if not os.path.lexists(path):
-                os.makedirs(resolve(path), exist_ok=True)
+                resolve(path)  # This refuses another user's link.
+                os.makedirs(path, exist_ok=True)
             self._write_temporary(b"\n")
             remove_file(self._temporary)
         except OSError as error:

@@ -10,7 +10,7 @@ from shlex import quote
 from gossipd.client.blocking import Member
 from gossipd.ctl.commands.render.safeguard import MEMBERS_SUFFIX
 from gossipd.ctl.commands.render.selection import members_in_text
-from gossipd.files.writer import PRIVATE_MODE, create_file, permissions_of, read_if_exists, rename_file
+from gossipd.files.writer import PRIVATE_MODE, permissions_of, read_if_exists, recreate_file
 from gossipd.model.generated_files import (
     DEFAULT_MARKER,
     MARK,
@@ -53,13 +53,15 @@ class Authorship:
     def verify_new_block(self, text: bytes, members: list[Member]) -> None:
         """Raise Rejected if a new block with `text` would repeat what render has written elsewhere in the file."""
         begin, end = map(to_text, marker_lines(self.part.marker))
-        repeated = b"\n".join(set(text.splitlines()) & set(self._before.splitlines()))
+        repeated = to_text(b"\n".join(set(text.splitlines()) & set(self._before.splitlines())))
+        repeats_members = bool(members_in_text(repeated, members))
         if whole := self._record.get(WHOLE):
             is_unchanged = whole.digest == part_digest(self._before, WHOLE) and bool(self._before.strip())
-            was_whole = is_unchanged or bool(members_in_text(to_text(self._before), members))
+            was_whole = is_unchanged or repeats_members
         else:  # Earlier versions recorded only the members.
-            has_members = not self._record and not self._blocks() and self._has_members_record(DEFAULT_MARKER)
-            was_whole = has_members and bool(members_in_text(to_text(repeated), members))
+            was_whole = (
+                repeats_members and not (self._record or self._blocks()) and self._has_members_record(DEFAULT_MARKER)
+            )
         if was_whole:
             raise Rejected(
                 "it was rendered as a whole, so a new block would list the members twice: "
@@ -86,9 +88,9 @@ class Authorship:
     def save_edit(self, content: bytes) -> str:
         """If `content` would undo another program's change, save a copy and return its path. Raises OSError."""
         marker = self.part.marker
-        last = self._record.get(marker)
+        known = [written.digest for other, written in self._record.items() if marker in (other, WHOLE)]
         present = part_digest(self._before, marker) if self._before else ""
-        if not last or present in ("", last.digest, part_digest(content, marker)):
+        if not known or present in ("", *known, part_digest(content, marker)):
             return ""
         copy = hidden_sibling(self.part.path, "edited")
         create_copy(copy, self._before, self.part.path)
@@ -118,9 +120,7 @@ class Authorship:
                     os.fchmod(descriptor, NEW_FILE_MODE)
                 os.utime(descriptor, ns=(modified_ns, modified_ns))
 
-        temporary = f"{self._path}.new"
-        create_file(temporary, encode_record(record), PRIVATE_MODE if is_public else permissions, prepare=prepare)
-        rename_file(temporary, self._path)
+        recreate_file(self._path, encode_record(record), PRIVATE_MODE if is_public else permissions, prepare)
 
     def _blocks(self) -> list[str]:
         """Return the markers of render's blocks in the file. Without a record, their other hidden files reveal them."""

@@ -52,7 +52,7 @@ def run(arguments: Arguments) -> int:
         raise ClientError(f"{arguments.words[1]} not updated: {error.strerror}") from None
     if os.path.realpath(source) == path or (path.endswith(".j2") and not source.endswith(".j2")):
         raise UsageError(f"{arguments.words[1]} is a template: name it first, then the file to write")
-    if arguments.words[1] == "-":
+    if arguments.words[1] in ("", "-"):
         raise UsageError("render needs the name of a file; --diff shows the text without writing it")
     arguments.service()  # an invalid name is reported before anything is locked
     block = _block(arguments)
@@ -156,16 +156,16 @@ def _update_file(arguments: Arguments, path: str, block: Block | None) -> None:
     with ManagedFile(path, arguments.text("check"), arguments.text("reload"), warn, merge, in_place) as file:
         draft = _Draft(arguments, path, block, file.before or b"")
         draft.safeguard.verify(draft.text, draft.left_out)
-        saved_edit = "" if file.interrupted else draft.authorship.save_edit(draft.content(draft.text))
         with _signals_as_interrupts():  # unchecked text must not stay installed if the process is terminated
             has_rejected = draft.check(file)
         draft.warn_of_gaps()
+        saved_edit = "" if file.interrupted else draft.authorship.save_edit(draft.content(draft.text))
         if file.update(draft.content(draft.text)):
             sys.stdout.write(f"{path}: written\n")
             for warning in draft.authorship.warnings():
                 warn(f"warning: {warning}")
             if saved_edit:
-                warn(f"another program had changed the file; that version is saved in {saved_edit}")
+                warn(f"the file had text that render did not write; that version is saved in {saved_edit}")
     try:
         draft.authorship.record(draft.content(draft.text))
     except OSError as error:

@@ -5,7 +5,7 @@ polls their status. A part is right while it is as the run left it, or as render
 Of a file that the daemon may not read, only the modification time is compared.
 
 A part that differs from the record right after a run was changed either by the script itself or by another program.
-The script then runs once more, and whatever it leaves is accepted.
+It counts as the script's work, unless the previous run has left the part as recorded.
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ POLL_S = 9.0  # trio ends a thread that has been idle for 10 s.
 GRACE_S = 20.0  # A change must last this long, because a run by hand records its text only after its reload.
 
 _REPAIR = advise(
-    "the next change of the members overwrites it, so move any deliberate edit into the template; "
-    "to repair the file now, run:",
+    "the handler's next run, as after a restart or a change of the members, replaces the generated text and saves an "
+    "edit of it as .FILE.edited; to repair the file now, run:",
     command("gossipctl reload"),
 )
 
@@ -93,16 +93,14 @@ class FileWatcher:
         watchers: list[FileWatcher],
         faults: Faults,
         make_fault: Callable[[str, Advice], Fault],
-        request_run: Callable[[], None],
     ) -> None:
         self._watchers = watchers
         self._faults = faults
         self._make_fault = make_fault
-        self._request_run = request_run
         self._parts: list[GeneratedPart] = []
         self._has_run = trio.Event()
         self._is_paused = False
-        self._may_repeat = True
+        self._as_recorded: set[GeneratedPart] = set()  # The last run has left these parts as render wrote them.
         self._hidden: set[str] = set()  # The log has named these files.
 
     def pause(self) -> None:
@@ -139,27 +137,29 @@ class FileWatcher:
         for path in sorted(hidden - self._hidden):
             log.info("generated file not watched, because the daemon cannot see it path=%r", path)
         self._hidden = hidden
-        visible = {part: reading for part, reading in found.items() if reading}
-        is_as_recorded = all(reading.matches_record for reading in visible.values())
-        if self._may_repeat and not is_as_recorded:
-            self._request_run()
-        self._may_repeat = is_as_recorded
-        return visible
+        return {part: reading for part, reading in found.items() if reading}
 
-    async def _poll(self, right: dict[GeneratedPart, _Reading]) -> None:
-        """Compare the parts with their `right` state, until the next run has ended."""
-        latest: dict[GeneratedPart, _Reading | None] = dict(right)
+    async def _poll(self, after_run: dict[GeneratedPart, _Reading]) -> None:
+        """Compare the parts with their right state, until the next run has ended."""
+        right = {
+            part: reading
+            for part, reading in after_run.items()
+            if reading.matches_record or part not in self._as_recorded
+        }
+        self._as_recorded = {part for part, reading in after_run.items() if reading.matches_record}
+        latest: dict[GeneratedPart, _Reading | None] = dict(after_run)
         while True:
-            with trio.move_on_after(POLL_S if right else inf):
+            with trio.move_on_after(POLL_S if latest else inf):
                 await self._has_run.wait()
                 return
             latest = await self._read_all(latest)
             changed = set()
             for part, reading in latest.items():
-                if reading and (reading.matches_record or reading.has_same_text(right[part])):
+                if reading and (reading.matches_record or (part in right and reading.has_same_text(right[part]))):
                     right[part] = reading
                 else:
                     changed.add(part.path)
+            changed -= self._clashing_paths()
             if changed and not self._is_paused:
                 fault = self._make_fault(f"wrote {_listed(changed)}, which another program has changed", _REPAIR)
                 self._faults.report((self, "changed"), fault, after_s=GRACE_S)

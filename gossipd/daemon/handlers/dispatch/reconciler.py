@@ -95,7 +95,7 @@ class Reconciler:
         self._first = ""  # With `once`, this is the member that was last found to run the script.
         self._wait_ends_at = engine.clock() + ONCE_WAIT_MAX_S
         self._handler_faults = executor.faults
-        self._files = FileWatcher(watchers, engine.faults, partial(executor.faults.fault, handler), self.request_run)
+        self._files = FileWatcher(watchers, engine.faults, partial(executor.faults.fault, handler))
         self._changed = trio.Event()
         self._failures: dict[str, Failure] = {}  # `serving_members` carries this from one run to the next.
         self._scope = trio.CancelScope()

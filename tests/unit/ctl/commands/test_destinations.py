@@ -7,6 +7,8 @@ import struct
 import subprocess
 import sys
 from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -218,6 +220,30 @@ def test_copy_needs_no_room_in_the_temporary_directories(tmp_path, shell):
         "created /mnt/f\n",
     )
     assert (tmp_path / "f").read_bytes() == content
+
+
+@pytest.mark.parametrize(
+    ("directory_owner", "owner", "mode", "in_place", "status"),
+    [
+        (USER, USER, 0o444, False, 0),
+        (USER, USER, 0o6755, True, 0),
+        (USER, OTHER, 0o666, False, 0),
+        (USER, OTHER, 0o644, False, 1),
+        (0, USER, 0o644, False, 0),
+    ],
+)
+def test_a_copy_by_another_user_than_root_keeps_the_permissions_or_fails(
+    directory_owner, owner, mode, in_place, status
+):
+    with TemporaryDirectory(dir="/tmp") as directory:
+        os.chown(directory, directory_owner, 0)
+        os.chmod(directory, 0o755)
+        (path := Path(directory, "file")).write_bytes(OLD)
+        os.chown(path, owner, owner)
+        path.chmod(mode)
+        before = FilePermissions.of(str(path))
+        assert run_copy(["sh"], path, in_place=in_place, user=USER, group=USER, cwd="/")[0] == status
+        assert (path.read_bytes(), FilePermissions.of(str(path))) == (OLD if status else NEW, before)
 
 
 def test_copy_says_so_if_no_tool_can_keep_the_attributes(busybox, tree):

@@ -15,8 +15,8 @@ from gossipd.model.generated_files import parts_in_output
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.ctl.commands.render.test_block import BEGIN, BLOCK, END
 from tests.unit.ctl.commands.render.test_render import LINES, NAMES
-from tests.unit.daemon.handlers.dispatch.test_reconciler import members_handler
-from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, running
+from tests.unit.daemon.handlers.dispatch.test_reconciler import JOIN, members_handler
+from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, running
 
 WEB = ("--marker", "; {mark} web")
 NOTICED_S = POLL_S + GRACE_S + 1
@@ -37,6 +37,7 @@ def test_a_forgotten_marker_deletes_nothing(render, file, record):
     assert (code, after) == (1, text) and "--marker '; {mark} web'" in err
     file.write_text("# BEGIN another tool\n# END another tool\n")
     assert render(NAMES)[::2] == (0, "alpha,beta,gamma")
+    assert file.with_name(".file.edited").exists() == (record is None)
 
 
 def test_the_default_block_does_not_repeat_one_with_a_marker(render):
@@ -53,8 +54,14 @@ def test_a_block_is_not_appended_to_a_file_that_was_rendered_whole(render, file,
         file.with_name(".file.written").unlink()
     code, err, after = render(LINES, "--block")
     assert (code, after) == (1, text) and BEGIN.strip() in err
-    file.write_text("own\n")
-    assert render(NAMES, "--block")[::2] == (0, "own\n" + BLOCK)
+    file.write_text("127.0.1.1 alpha\n")
+    assert render(NAMES, "--block")[::2] == (0, "127.0.1.1 alpha\n" + BLOCK)
+
+
+def test_a_block_that_another_command_wrote_is_replaced_with_a_warning(render):
+    render(NAMES, "--block")
+    code, err, text = render(NAMES, "--block", "--tag", "role=web")
+    assert (code, text) == (0, f"{BEGIN}alpha\n{END}") and "--marker" in err
 
 
 def test_a_file_with_only_the_templates_output_becomes_the_block(render):
@@ -66,7 +73,7 @@ def test_only_an_edit_of_the_generated_text_is_saved_and_a_private_file_has_priv
     file.touch(0o600)
     render("old", "--block")
     file.write_text("own\n" + file.read_text())
-    assert "changed" not in render(NAMES, "--block")[1]
+    assert ".file.edited" not in render(NAMES, "--block")[1]
     file.write_text(edit := BLOCK.replace("beta", "emergency"))
     assert ".file.edited" in render(NAMES, "--block")[1] and file.with_name(".file.edited").read_text() == edit
     assert {path.stat().st_mode & 0o777 for path in file.parent.iterdir()} == {0o600}
@@ -146,17 +153,27 @@ async def test_a_run_by_hand_ends_the_trouble_and_a_lost_record_causes_none(scri
 
 
 @in_virtual_time
-async def test_a_script_that_changes_its_file_afterwards_runs_once_more_and_is_no_trouble(script, file):
+async def test_a_script_that_changes_its_file_afterwards_is_no_trouble(script, file):
     engine, launcher = an_engine(), FakeLauncher(render=script())
     file.write_text("sorted")
     async with running(engine, members_handler(), launcher=launcher):
-        assert (await reasons(engine), await reasons(engine), launcher.starts()) == ([], [], [0, 5])
+        assert (await reasons(engine), await reasons(engine), launcher.starts()) == ([], [], [0])
+
+
+@in_virtual_time
+async def test_a_change_during_a_later_run_is_reported(script, file):
+    engine = an_engine()
+    async with running(engine, members_handler(), launcher=FakeLauncher(render=script())):
+        assert await reasons(engine) == []
+        emit(engine, JOIN)
+        await trio.sleep(0.5)
+        file.write_text("emergency")
+        assert len(await reasons(engine)) == 1
 
 
 @in_virtual_time
 async def test_two_handlers_with_one_block_are_reported_until_one_gets_a_marker(script):
     launcher = FakeLauncher(a=script("--block"), b=script("--block", "--failed"), c=script(*WEB, "--failed"))
-    assert b"last written from" not in script("--block").output  # The text is the same so far.
     engine = an_engine()
     async with running(engine, *map(members_handler, "ab"), launcher=launcher) as dispatcher:
         assert ["--marker" in reason for reason in await reasons(engine)] == [True, True]
