@@ -13,7 +13,7 @@ import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
-from gossipd.files.links import ForeignLink, Location, locate, resolve
+from gossipd.files.links import ForeignLink, Location, locate
 from gossipd.files.permissions import FilePermissions
 
 PRIVATE_MODE = 0o600
@@ -46,8 +46,8 @@ def write_file(
     A caller that excludes other writers can name the `temporary` file, so that crashes leave at most one behind.
     `prepare` is as for `create_file`.
     """
-    path = resolve(path)
     with locate(path) as location:
+        path = location.path
         status = location.status()
     if status:
         require_regular(status)

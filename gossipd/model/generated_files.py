@@ -59,9 +59,14 @@ def parts_in_output(output: bytes) -> list[GeneratedPart]:
     return list(dict.fromkeys(parts))
 
 
-def record_path(path: str) -> str:
+def hidden_sibling(path: str, suffix: str) -> str:
+    """Return the path of the hidden file `.FILE.SUFFIX` in the same directory as `path`."""
     directory, slash, name = path.rpartition("/")
-    return f"{directory}{slash}.{name}.written"
+    return f"{directory}{slash}.{name}.{suffix}"
+
+
+def record_path(path: str) -> str:
+    return hidden_sibling(path, "written")
 
 
 def encode_record(record: Mapping[str, Written]) -> bytes:

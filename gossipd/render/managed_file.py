@@ -29,6 +29,7 @@ from gossipd.files.writer import (
     remove_file,
     write_file,
 )
+from gossipd.model.generated_files import hidden_sibling
 
 STDERR_FD = 2
 NEW_FILE_MODE = 0o644
@@ -61,11 +62,6 @@ def lock_directory(directory: str, warn: Callable[[str], None]) -> Iterator[None
         yield
     finally:
         os.close(descriptor)
-
-
-def hidden_sibling(path: str, suffix: str) -> str:
-    """Return the path of the hidden file `.FILE.SUFFIX` in the same directory as `path`."""
-    return os.path.join(os.path.dirname(path), f".{os.path.basename(path)}.{suffix}")
 
 
 class ManagedFile:

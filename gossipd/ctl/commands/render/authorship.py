@@ -20,13 +20,14 @@ from gossipd.model.generated_files import (
     Written,
     decode_record,
     encode_record,
+    hidden_sibling,
     is_same_marker,
     marker_lines,
     part_digest,
     record_path,
 )
 from gossipd.render.block import Block
-from gossipd.render.managed_file import NEW_FILE_MODE, Rejected, create_copy, hidden_sibling
+from gossipd.render.managed_file import NEW_FILE_MODE, Rejected, create_copy
 from gossipd.text import to_text
 
 
@@ -67,12 +68,11 @@ class Authorship:
                 "it was rendered as a whole, so a new block would list the members twice: "
                 f"put the lines {begin!r} and {end!r} around the generated lines"
             )
-        if self.part.marker == DEFAULT_MARKER:
-            for marker in self._twins():
-                raise Rejected(
-                    f"this template already has a block in it: add {_option(marker)}, "
-                    f"or for a second block, add the lines {begin!r} and {end!r}"
-                )
+        if self.part.marker == DEFAULT_MARKER and (twins := self._twins()):
+            raise Rejected(
+                f"this template already has a block in it: add {_option(twins[0])}, "
+                f"or for a second block, add the lines {begin!r} and {end!r}"
+            )
 
     def warnings(self) -> list[str]:
         """Return what may be a mistake, but may also be a deliberate change of the command."""

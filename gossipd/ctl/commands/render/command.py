@@ -159,15 +159,16 @@ def _update_file(arguments: Arguments, path: str, block: Block | None) -> None:
         with _signals_as_interrupts():  # unchecked text must not stay installed if the process is terminated
             has_rejected = draft.check(file)
         draft.warn_of_gaps()
-        saved_edit = "" if file.interrupted else draft.authorship.save_edit(draft.content(draft.text))
-        if file.update(draft.content(draft.text)):
+        content = draft.content(draft.text)
+        saved_edit = "" if file.interrupted else draft.authorship.save_edit(content)
+        if file.update(content):
             sys.stdout.write(f"{path}: written\n")
             for warning in draft.authorship.warnings():
                 warn(f"warning: {warning}")
             if saved_edit:
                 warn(f"the file had text that render did not write; that version is saved in {saved_edit}")
     try:
-        draft.authorship.record(draft.content(draft.text))
+        draft.authorship.record(content)
     except OSError as error:
         warn(f"warning: cannot record what was written into {path}: {error.strerror}")
     if os.environ.get("SERF_EVENT") == "members":

@@ -22,10 +22,11 @@ from gossipd.ctl.commands.render.selection import Selection, members_in_text, re
 from gossipd.ctl.commands.render.service import providers_of
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.names import names_in_sentence
+from gossipd.model.generated_files import hidden_sibling
 from gossipd.model.services.tags import ServiceState
 from gossipd.re2.machine import Regex
 from gossipd.render.environment import Record, TemplateBug
-from gossipd.render.managed_file import Rejected, hidden_sibling, replace_state_file
+from gossipd.render.managed_file import Rejected, replace_state_file
 from gossipd.render.template import Template
 
 MEMBERS_SUFFIX = "members"

@@ -22,9 +22,10 @@ from gossipd.ctl.commands.services import instance_json
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import json_line, warn
 from gossipd.files.writer import read_if_exists
+from gossipd.model.generated_files import hidden_sibling
 from gossipd.model.panic_threshold import GONE, Failure, serving_members, without_left_or_displaced
 from gossipd.render.environment import Record
-from gossipd.render.managed_file import hidden_sibling, replace_state_file
+from gossipd.render.managed_file import replace_state_file
 
 MERGE_POLL_S = 0.1
 MERGE_POLLS_MAX = 100

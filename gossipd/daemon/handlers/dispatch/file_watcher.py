@@ -22,6 +22,7 @@ import trio
 
 from gossipd.daemon.health.faults import Fault, Faults
 from gossipd.daemon.state.files import read_small_file
+from gossipd.daemon.state.write_faults import VERIFY_S
 from gossipd.daemon.system.threads import in_thread
 from gossipd.model.advice import Advice, advise, command
 from gossipd.model.generated_files import (
@@ -37,7 +38,6 @@ from gossipd.model.generated_files import (
 from gossipd.model.troubles import first_few
 from gossipd.text import printable
 
-POLL_S = 9.0  # trio ends a thread that has been idle for 10 s.
 GRACE_S = 20.0  # A change must last this long, because a run by hand records its text only after its reload.
 
 _REPAIR = advise(
@@ -149,7 +149,7 @@ class FileWatcher:
         self._as_recorded = {part for part, reading in after_run.items() if reading.matches_record}
         latest: dict[GeneratedPart, _Reading | None] = dict(after_run)
         while True:
-            with trio.move_on_after(POLL_S if latest else inf):
+            with trio.move_on_after(VERIFY_S if latest else inf):
                 await self._has_run.wait()
                 return
             latest = await self._read_all(latest)

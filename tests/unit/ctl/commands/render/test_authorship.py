@@ -8,9 +8,10 @@ import pytest
 import trio
 
 from gossipd.daemon.handlers.dispatch import file_watcher
-from gossipd.daemon.handlers.dispatch.file_watcher import GRACE_S, POLL_S
+from gossipd.daemon.handlers.dispatch.file_watcher import GRACE_S
 from gossipd.daemon.settings.check_templates import HandlerTemplates
 from gossipd.daemon.state.files import SMALL_FILE_BYTES_MAX
+from gossipd.daemon.state.write_faults import VERIFY_S
 from gossipd.model.generated_files import parts_in_output
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.ctl.commands.render.test_block import BEGIN, BLOCK, END
@@ -19,7 +20,7 @@ from tests.unit.daemon.handlers.dispatch.test_reconciler import JOIN, members_ha
 from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, running
 
 WEB = ("--marker", "; {mark} web")
-NOTICED_S = POLL_S + GRACE_S + 1
+NOTICED_S = VERIFY_S + GRACE_S + 1
 
 
 @pytest.fixture

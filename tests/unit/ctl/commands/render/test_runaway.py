@@ -19,7 +19,7 @@ from gossipd.render import environment, limits
 from gossipd.render.environment import QUOTED_CHARACTERS_MAX, LimitExceeded, TemplateBug
 from gossipd.render.limits import MIB, RANGE_ITEMS_MAX
 from gossipd.render.managed_file import CheckFailed
-from gossipd.render.template import Template
+from tests.unit.render.test_template import template
 
 LOOPS = "{% for i in range(20000) %}{% for j in range(20000) %}BODY{% endfor %}{% endfor %}"
 SILENT = LOOPS.replace("BODY", "")
@@ -31,11 +31,6 @@ BRANCHING = "{% macro f(n) %}{% if n %}{{ f(n - 1) }}{{ f(n - 1) }}{% endif %}{%
 @pytest.fixture(autouse=True)
 def in_an_empty_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-
-
-def template(text: str) -> Template:
-    Path("t.j2").write_text(text)
-    return Template("t.j2")
 
 
 def members(*values: str) -> list[dict]:
