@@ -200,8 +200,10 @@ def replace_state_file(path: str, text: bytes | None, mode: int = NEW_FILE_MODE)
     """Atomically replace one of render's hidden files, or remove it if `text` is None. Raises OSError."""
     if text is None:
         remove_file(path)
-    elif not os.access(path, os.R_OK) or text != read_if_exists(path):
+    elif not os.access(path, os.R_OK):
         recreate_file(path, text, mode)
+    elif text != read_if_exists(path):  # After a run by root, the handler's user must still be able to read it.
+        recreate_file(path, text, permissions_of(path) or mode)
 
 
 def create_copy(path: str, text: bytes, like: str) -> None:

@@ -67,7 +67,7 @@ for name in {"system.posix_acl_access"} & set(os.listxattr("new")): os.removexat
 for name in sorted(names, reverse=True): os.setxattr("new", name, os.getxattr(old, name))' "$old" ||
       note=" (any ACL or extended attributes were not kept, because this cp cannot copy them; --in-place keeps them)"
   fi
-  chmod "$(stat -Lc %a "$old")" new
+  chmod "$(stat -Lc %a "$old")" new && sync new
 } 2>/dev/null
 put() { cat "$1" 1<>"$old" && truncate -s "$(stat -c %s "$1")" "$old"; }
 overwrite() {
@@ -109,6 +109,7 @@ trap 'rm -f new before; cd -P ..; rmdir "$work"' EXIT
 printf %s "$2" | base64 -d >new && [ "$(stat -c %s new)" = "$size" ] && sync new || fail "cannot write $dest"
 if [ -z "$old" ]; then
   chmod "$mode" new
+  sync new
   mv -fT new "../$name"
 else
   [ -z "$in_place" ] && keep_permissions && mv -fT new "../$name" 2>/dev/null || overwrite

@@ -117,7 +117,9 @@ def test_a_state_file_is_written_only_if_it_changes_and_can_be_removed(tmp_path)
     inode = os.stat(path).st_ino
     replace_state_file(path, b"one")
     assert os.stat(path).st_ino == inode
+    os.chmod(path, 0o660)
     replace_state_file(path, b"")
+    assert FilePermissions.of(path).mode == 0o660
     assert contents(tmp_path) == {"state": ""}
     replace_state_file(path, None)
     assert contents(tmp_path) == {}
