@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from gossipd.config.check_url import PathOrUrl, Verification
-from gossipd.config.handlers import AFTER_S, INTERVAL_S, TIMEOUT_S
+from gossipd.config.handlers import AFTER_S, INTERVAL_S, REMIND_MIN_S, TIMEOUT_S
 from gossipd.config.services import CHECK_INTERVAL_S
 from gossipd.config.setting import COUNT_MAX, Setting
 from gossipd.config.value_types import (
@@ -363,6 +363,12 @@ HANDLER_SETTINGS: dict[str, Setting] = {
         Seconds(0.0),
         AFTER_S,
         "The time for which a trouble must last before a trouble handler runs. Other handlers cannot have this key.",
+    ),
+    "remind": Setting(
+        Seconds(REMIND_MIN_S, allow_zero=True),
+        0.0,
+        "While a trouble lasts, a trouble handler runs again at this interval, with the state reminder and the id of "
+        'the alert. With "0s", there are no reminders. Other handlers cannot have this key.',
     ),
     "once": Setting(
         Text(f'{_NAME_RULE}, such as "alert"', bytes_max=NAME_LENGTH_MAX, pattern=f"({_LABEL})?"),

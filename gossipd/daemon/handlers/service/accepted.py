@@ -78,10 +78,12 @@ class AcceptedHandlers:
             )
 
     def _record_of(self, handler: Handler) -> dict[str, Any]:
-        """Return a handler as it is stored. Earlier versions can read it only if it has no `signers` or `after`."""
+        """Return a handler as it is stored. Newer keys are omitted unless set, so that earlier versions can read it."""
         fields = asdict(handler)
         if handler.after_s == AFTER_S:
             del fields["after_s"]
+        if not handler.remind_s:
+            del fields["remind_s"]
         if handler.signers:
             fields[_NODE_NAME] = self._node_name
         else:
