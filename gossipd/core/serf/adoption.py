@@ -17,6 +17,7 @@ from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.queries.keys import Keys
 from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.silences.silencer import Silencer
 from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.serf.user_events import JoinEventBuffer, UserEvents
 from gossipd.core.swim.memberlist import Memberlist
@@ -35,6 +36,7 @@ class Adoption:
     _snapshot: Snapshot
     _restored: RestoredState
     _address_change: AddressChange
+    _silencer: Silencer
 
     def adopt_key(self, key: bytes, id: int, now: float, out: list[Effect]) -> None:
         """Make `key` the primary key. If it is the first key of a node that is alone, a new cluster begins."""
@@ -42,6 +44,7 @@ class Adoption:
 
         def on_saved(failure: str, now: float, out: list[Effect]) -> None:
             if starts_cluster and not failure:
+                self._silencer.discard(keep_own=True)
                 self._discard_messages(now, out)
             out.append(Reply(id, error=failure))
 
@@ -55,6 +58,7 @@ class Adoption:
         def on_saved(failure: str, now: float, out: list[Effect]) -> None:
             if not failure:
                 if not is_same_cluster:
+                    self._silencer.discard(keep_own=False)
                     self._forget_members(now, out)
                     self._discard_messages(now, out)
                 if name_changes:

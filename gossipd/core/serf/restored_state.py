@@ -8,6 +8,7 @@ from gossipd.core.addresses import Address, parse_address
 from gossipd.core.serf.event_history import EventHistory
 from gossipd.core.serf.lamport import ADOPTED_MAX
 from gossipd.core.serf.members.departures import Departure, Prune, Stage
+from gossipd.model.silences import Silence
 
 WARNINGS_MAX = 10  # The number of warnings that are kept for the log. Further ones are only counted.
 
@@ -44,6 +45,7 @@ class RestoredState:
     status_ltimes: dict[str, int] = field(default_factory=dict)
     pruned: dict[str, Prune] = field(default_factory=dict)
     key_fingerprint: str = ""  # The key with which the node encrypted, if it had one and recorded it.
+    silences: dict[str, Silence] = field(default_factory=dict)  # By ID.
 
     def with_plausible_clocks(self) -> RestoredState:
         """Return a shallow copy in which each clock that no cluster can have reached is reset to 0."""
@@ -84,6 +86,7 @@ class RestoredState:
         self.events = None
         self.status_ltimes = {}
         self.pruned = {}
+        self.silences = {}
         self.clock = self.event_clock = self.query_clock = 0
 
     def peers(self, local_name: str) -> dict[str, Address]:

@@ -30,6 +30,7 @@ gossipd adds these lines, which Serf skips as comments:
                                 appended, makes the history void.
     # event: N HEX              The Lamport time and the digest of a user event that has run or was skipped.
     # unsent: TIME HEX          An encoded user event that waits for this node to find its cluster.
+    # silence: TIME HEX         The start of a silence in Unix seconds, and its encoded record.
 
 The core has only monotonic times, so the parser and the serializer take `wall_offset_s`, which is the Unix time minus
 the monotonic time.
@@ -44,6 +45,7 @@ from gossipd.core.serf.event_history import EventHistory, UnsentEvent
 from gossipd.core.serf.members.departures import PRUNED_MAX, Prune
 from gossipd.core.serf.messages import UserEventMessage, decode, encode_user_event
 from gossipd.core.serf.restored_state import DepartureTime, RestoredState
+from gossipd.core.serf.silences.codec import RECORDS_MAX, decode_silence, encode_silence
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import WireError
 from gossipd.text import to_bytes, to_text
@@ -74,6 +76,7 @@ _PRUNED = b"# pruned: "
 _EVENTS = b"# events: "
 _EVENT = b"# event: "
 _UNSENT = b"# unsent: "
+_SILENCE = b"# silence: "
 _LOST_DATA = bytes(8)  # A power cut leaves NULs, which may begin in the middle of a line.
 _SKIPPED = (b"coordinate: ", b"#")  # Other lines that start like this are ignored without a warning.
 _SINCE_FIELDS = re.compile(rb"(.*) (\d{1,12}\.\d{3}) (\d{1,10})")
@@ -84,6 +87,7 @@ _STATUS_LINE = re.compile(_STATUS + b"(.*) " + _LTIME)
 _PRUNED_LINE = re.compile(_PRUNED + b"((?:[0-9a-f]{2}){1,%d}) %b %b" % (NAME_MAX, _TIME, _LTIME))
 _EVENTS_LINE = re.compile(_EVENTS + b" ".join((_LIMIT, _LTIME, _LIMIT, _LTIME)))
 _EVENT_LINE = re.compile(_EVENT + _LTIME + rb" ([0-9a-f]{16})")
+_SILENCE_LINE = re.compile(_SILENCE + _TIME + rb" ((?:[0-9a-f]{2})+)")
 _UNSENT_LINE = re.compile(_UNSENT + _TIME + rb" ([0-9a-f]+)")
 
 
@@ -190,6 +194,8 @@ class SnapshotParser:
             restored.key_fingerprint = to_text(line.removeprefix(_KEY).strip())
         elif line.startswith(_CLUSTER):
             self._apply_cluster(to_text(line.removeprefix(_CLUSTER)))
+        elif line.startswith(_SILENCE):
+            self._parse_silence(line)
         elif line == _INVITED:
             restored.invited = True
         elif line == _LEAVE:
@@ -252,6 +258,16 @@ class SnapshotParser:
         else:
             restored.warn("invalid snapshot line about a user event")
             restored.events = None
+
+    def _parse_silence(self, line: bytes) -> None:
+        """Store a silence. An invalid one is skipped with a warning, and comes back from the other members."""
+        silences = self._restored.silences
+        if (fields := _SILENCE_LINE.fullmatch(line)) and len(silences) < RECORDS_MAX:
+            with suppress(WireError):
+                silence = decode_silence(bytes.fromhex(fields[2].decode()), float(fields[1]) - self._wall_offset_s)
+                silences[silence.id] = silence
+                return
+        self._restored.warn("invalid snapshot line about a silence")
 
     def _drop_departure(self, name: bytes) -> None:
         self._left.pop(name, None)
@@ -328,6 +344,9 @@ def serialize(state: RestoredState, wall_offset_s: float, *, has_left: bool) -> 
     lines += [_STATUS + to_bytes(f"{name} {ltime}") for name, ltime in state.status_ltimes.items()]
     for name, prune in state.pruned.items():
         lines.append(_PRUNED + to_bytes(f"{to_bytes(name).hex()} {prune.received + wall_offset_s:.3f} {prune.ltime}"))
+    for silence in state.silences.values():
+        record = encode_silence(silence, silence.since)
+        lines.append(_SILENCE + f"{silence.since + wall_offset_s:.3f} {record.hex()}".encode())
     lines.append(_EVENT_CLOCK + b"%d" % state.event_clock)
     lines += _event_lines(state.events, wall_offset_s)
     lines.append(_QUERY_CLOCK + b"%d" % state.query_clock)

@@ -1,4 +1,4 @@
-"""Serf's part of a push/pull: the Lamport clocks, the members' status times, left members and recent user events."""
+"""Serf's part of a push/pull: the Lamport clocks, status times, left members, recent user events and silences."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from gossipd.core.serf.members.departures import Prune, Stage
 from gossipd.core.serf.members.missed_prunes import MissedPrunes
 from gossipd.core.serf.members.roster import LEAVING, LEFT, Roster, ignore_join_result
 from gossipd.core.serf.messages import PushPullState, decode_push_pull, encode_push_pull
+from gossipd.core.serf.silences.table import Silences
 from gossipd.core.serf.user_events import UserEvents
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
@@ -32,6 +33,7 @@ class StateSync:
         local_node: LocalNode,
         events: UserEvents,
         missed_prunes: MissedPrunes,
+        silences: Silences,
         rng: Random,
     ) -> None:
         self._clocks = clocks
@@ -40,6 +42,7 @@ class StateSync:
         self._local_node = local_node
         self._events = events
         self._missed_prunes = missed_prunes
+        self._silences = silences
         self._rng = rng
         self._next_catch_up = -math.inf  # The earliest time for the next catch-up, in monotonic seconds.
 
@@ -83,6 +86,7 @@ class StateSync:
                 failed=[*roster.departures.failed, *unlisted],
                 pruned={name: prune.ltime for name, prune in roster.pruned.items()},
                 prune_ages_s={name: math.ceil(now - prune.received) for name, prune in roster.pruned.items()},
+                silences=self._silences.encode(now),
             )
         )
 
@@ -95,6 +99,7 @@ class StateSync:
         state = decode_push_pull(raw)
         self._merge_clocks(state, dialled_by, now, out)
         self._merge_intents(state, now, out)
+        self._silences.merge_encoded(state.silences, now)
         ignore_old = join and self._local_node.joins_without_replay > 0
         if ignore_old and self.has_joined():
             ignore_old = False

@@ -194,16 +194,17 @@ class Queries:
         *,
         rolling: str = "",
         forget: bytes = b"",
+        silence: bytes = b"",
     ) -> None:
         """Send a query, which may be an internal one, and deliver it to this node too.
 
-        See rolling.py for `rolling`, and members/forget.py for `forget`. Raise CommandError if the query is too large,
-        or if this node's protocol version has no queries.
+        See rolling.py for `rolling`, members/forget.py for `forget`, and silences/silencer.py for `silence`. Raise
+        CommandError if the query is too large, or if this node's protocol version has no queries.
         """
         if self._config.protocol < QUERIES_SINCE:
             raise CommandError("Feature not supported", f"queries need protocol {QUERIES_SINCE}")
         timeout_s = min(request.timeout_s, TIMEOUT_MAX_S) if request.timeout_s > 0 else self.default_timeout_s()
-        message = self._build_message(request, timeout_s, rolling, forget)
+        message = self._build_message(request, timeout_s, rolling, forget, silence)
         packed = pack_query(message, request, self._config.query_bytes)
         query = packed.query
         filters = Filters(query.filters, WORK_MAX)
@@ -284,7 +285,9 @@ class Queries:
             is_split=running.is_split,
         )
 
-    def _build_message(self, request: StartQuery, timeout_s: float, rolling: str, forget: bytes) -> QueryMessage:
+    def _build_message(
+        self, request: StartQuery, timeout_s: float, rolling: str, forget: bytes, silence: bytes
+    ) -> QueryMessage:
         """Return the message for a query, with the current Lamport time, a random id and this node's address."""
         local = self._memberlist.local
         return QueryMessage(
@@ -302,6 +305,7 @@ class Queries:
             results=request.results,
             rolling=rolling,
             forget=forget,
+            silence=silence,
         )
 
     def _live_members(self, names: Collection[str] | None) -> list[Member]:

@@ -1,0 +1,37 @@
+"""A silence, which holds back the alerts about a member, a service or everything for a while, and its limits."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+LENGTH_MIN_S = 1.0
+LENGTH_MAX_S = 30 * 86400.0
+"""The longest silence. It bounds the harm of one that is forgotten."""
+ACTIVE_MAX = 64
+"""A node refuses to create a silence while so many are in effect."""
+REASON_BYTES_MAX = 200
+AUTHOR_BYTES_MAX = 100
+"""With these limits, a silence fits one query. A longer reason is rejected, and a longer author is cut."""
+
+
+@dataclass(frozen=True, slots=True)
+class Silence:
+    """One silence. An empty `member` or `service` stands for any."""
+
+    member: str = ""
+    service: str = ""
+    id: str = ""
+    reason: str = ""
+    author: str = ""  # As its client has stated it.
+    since: float = 0.0  # In this node's monotonic seconds.
+    length_s: float = 0.0
+    is_ended: bool = False  # It was ended before its time.
+    is_restored: bool = False  # `since` comes from a snapshot, and so depends on a wall clock.
+
+    @property
+    def until(self) -> float:
+        """The planned end, in monotonic seconds."""
+        return self.since + self.length_s
+
+    def is_active(self, now: float) -> bool:
+        return not self.is_ended and now < self.until
