@@ -19,6 +19,7 @@ from gossipd.text import display_width, format_duration, printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from typing import Any
 
 KIND_WIDTH = len("member-failed")  # the longest kind, for aligning the columns
@@ -27,22 +28,37 @@ TEXT_START_WIDTH = 20  # with less room after the time and the kind, a longer te
 SEPARATE_MEMBERS_MAX = 5  # more members than this are folded even if their lines fit
 JOURNAL_NAMES_MAX = 200  # the daemon records no more names than this in one entry of the journal
 RANGE_LINES_MAX = 8  # the lines that the members of one incident may take for each reason
+SERVICE_PHRASES_MAX = 8  # the changes of services that are listed below those members
 
 
 class Change:
     """An event about the members `names` at the Unix time `moment`.
 
     `details` is the end of its line. `gist` is a short form of that, which is equal for events that may be combined.
+    `services` has the records of `journal.service_changes`, which are shown after either.
     """
 
-    __slots__ = ("details", "gist", "kind", "moment", "names")
+    __slots__ = ("details", "gist", "kind", "moment", "names", "services")
 
-    def __init__(self, moment: float, kind: str, names: list[str], details: str, gist: str) -> None:
+    def __init__(
+        self,
+        moment: float,
+        kind: str,
+        names: list[str],
+        details: str,
+        gist: str,
+        services: Sequence[dict[str, Any]] = (),
+    ) -> None:
         self.moment = moment
         self.kind = kind
         self.names = names
         self.details = printable(details)
         self.gist = printable(gist)
+        self.services = services
+
+    def with_services(self, text: str) -> str:
+        """Return `text`, followed by what has happened to the members' services."""
+        return printable(journal.with_services(text, self.services, self.names))
 
 
 class ChangeFormatter:
@@ -77,8 +93,11 @@ class ChangeFormatter:
         changes, self.pending = self.pending, []
         self._pending_names.clear()
         lines = []
-        if len(_names(changes)) <= SEPARATE_MEMBERS_MAX and self.fit(changes, width):
+        are_few = len(_names(changes)) <= SEPARATE_MEMBERS_MAX
+        if are_few and self.fit(changes, width):
             lines = [self._head(change) + _line(change) for change in changes]
+        elif are_few and any(change.services for change in changes):  # each change of a service keeps its time
+            lines = [line for change in changes for line in self._group_lines([change], width)]
         else:
             for group in _by_gist(changes):
                 lines += self._group_lines(group, width)
@@ -98,19 +117,22 @@ class ChangeFormatter:
             if len(_names(explained)) < len(names):  # the journal has the reasons of only the first members
                 summary += f" ({len(_names(explained))} of them)"
         ranges, omitted = names_in_lines(names, width, RANGE_LINES_MAX, prefix=INDENT)
-        if omitted or any(change.details != change.gist for change in group):
+        phrases = journal.describe_services([one for change in group for one in change.services], names)
+        services = [line for phrase in phrases[:SERVICE_PHRASES_MAX] for line in wrap(printable(phrase), width, INDENT)]
+        if omitted or len(phrases) > SERVICE_PHRASES_MAX or any(change.details != change.gist for change in group):
             self.has_cut = True
-        return self._headed(first, summary, width) + ranges
+        return self._headed(first, summary, width) + ranges + services
 
     def _single_lines(self, change: Change, width: int) -> list[str]:
         if self.fit([change], width):
             return [self._head(change) + _line(change)]
         self.has_cut = self.has_cut or change.details != change.gist
         name = printable(change.names[0])
-        line = GAP.join(filter(None, [name, change.gist]))
+        gist = change.with_services(change.gist)
+        line = GAP.join(filter(None, [name, gist]))
         if self._head_width(change) + display_width(line) <= width:
             return [self._head(change) + line]
-        return self._headed(change, name, width) + (wrap(change.gist, width, INDENT) if change.gist else [])
+        return self._headed(change, name, width) + (wrap(gist, width, INDENT) if gist else [])
 
     def whole(self, change: Change, text: str, width: int) -> str:
         """Return the time and kind of `change`, followed by all of the printable `text`, wrapped at words."""
@@ -139,7 +161,8 @@ class ChangeFormatter:
 def journal_change(moment: float, fields: dict[str, Any]) -> Change:
     """Return an event from `journal.read_events` as a change."""
     reason = fields.get("reason", "")
-    return Change(moment, fields["event"], journal.member_names(fields), reason, gist_of(reason))
+    names = journal.member_names(fields)
+    return Change(moment, fields["event"], names, reason, gist_of(reason), journal.service_changes(fields))
 
 
 def history_lines(change: Change, width: int) -> str:
@@ -148,11 +171,11 @@ def history_lines(change: Change, width: int) -> str:
     if formatter.fit([change], width):
         return formatter.add(change, width) + formatter.flush(width)
     company = "with other members" if len(change.names) > 1 else ""
-    return formatter.whole(change, ": ".join(filter(None, [company, change.details])), width)
+    return formatter.whole(change, ": ".join(filter(None, [company, change.with_services(change.details)])), width)
 
 
 def _line(change: Change) -> str:
-    return GAP.join(filter(None, [printable(", ".join(change.names)), change.details]))
+    return GAP.join(filter(None, [printable(", ".join(change.names)), change.with_services(change.details)]))
 
 
 def _names(changes: list[Change]) -> set[str]:

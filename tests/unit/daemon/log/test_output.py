@@ -30,6 +30,7 @@ from gossipd.daemon.log.output import (
     stderr_is_journal,
     text_line,
 )
+from gossipd.daemon.log.service_changes import FIELD_BYTES_MAX
 
 
 def a_record(level: int = logging.INFO, text: str = "member failed name=%s", *args: object) -> logging.LogRecord:
@@ -255,10 +256,11 @@ def test_a_traceback_is_one_entry_of_the_journal(journald):
 
 def test_the_largest_entry_fits_into_a_datagram(journald):
     record = record_about("member-failed", *["\n" + 511 * "x"] * SUMMARY_FIELDS_MAX)
+    record.fields.append(("GOSSIPD_SERVICES", "x" * FIELD_BYTES_MAX))
     record.msg, record.args = "x" * 10 * MESSAGE_BYTES_MAX, ()
     handler = JournalHandler(journald.path, "gossipd")
     handler.emit(record)
-    assert handler.dropped == 0 and len(journald.entries()[0]) == 4 + SUMMARY_FIELDS_MAX
+    assert handler.dropped == 0 and len(journald.entries()[0]) == 5 + SUMMARY_FIELDS_MAX
 
 
 def test_a_journald_that_hangs_costs_lines_and_one_short_wait(journald, monkeypatch):
