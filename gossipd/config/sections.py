@@ -336,6 +336,17 @@ HANDLER_SETTINGS: dict[str, Setting] = {
         "",
         "The user to run the script as. If empty, the script runs as the daemon's own user.",
     ),
+    "needs": Setting(
+        ListOf(
+            Text(pattern=r"/[^\x00-\x1f]+|[\w.+-]+"),
+            'a list of program names and absolute paths, such as ["curl", "/etc/gossipd/webhook.url"]',
+        ),
+        (),
+        "The programs (by name) and files (by absolute path) that the script uses. A program must be in PATH. A file "
+        "must be readable by the script's user and not empty, and must contain a URL if its name ends in .url. "
+        "Otherwise, gossipd --check and gossipctl reload print a warning, and gossipctl status reports a trouble. The "
+        "script still runs.",
+    ),
     "signers": Setting(
         Text('an absolute path, such as "/etc/gossipd/signers"', pattern=r"(/[^\x00-\x1f]*)?"),
         "",

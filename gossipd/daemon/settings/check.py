@@ -28,12 +28,14 @@ from gossipd.config.value_types import (
     toml_array,
 )
 from gossipd.core.event_filters import KINDS, QUERY
+from gossipd.daemon.handlers.dispatch.needs import unmet_needs
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service.lookup import verify_owner
 from gossipd.daemon.services.tls import tls_context
 from gossipd.daemon.services.units import unit_warnings
 from gossipd.daemon.settings.validation import resolve_permissions, validate
+from gossipd.daemon.system.sandbox import PRIVILEGED_PORTS, lowest_port, port_warnings, sandbox_warnings
 from gossipd.errors import ConfigError
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.shell import REDIRECTION_WARNING, is_command_misread, is_script_misread
@@ -70,6 +72,7 @@ def read_settings(paths: Iterable[str], flags: ConfigSource) -> Config:
 def settings_warnings(config: Config, paths: Iterable[str]) -> Iterator[str]:
     """Yield warnings for settings that are valid but probably unintended. `paths` are the values of --config."""
     yield from handler_warnings(config.handlers)
+    yield from needs_warnings(config.handlers)
     yield from unsigned_warnings(config.handlers)
     yield from once_warnings(config.handlers)
     yield from check_warnings(config.services)
@@ -94,7 +97,6 @@ def run_check(arguments: Arguments) -> None:
     # A running daemon does not need these.
     from gossipd.daemon.settings.check_signers import SignersCheck
     from gossipd.daemon.settings.check_templates import HandlerTemplates
-    from gossipd.daemon.system.sandbox import PRIVILEGED_PORTS, lowest_port, port_warnings, sandbox_warnings
 
     paths = arguments.paths
     if not (paths or arguments.flags.values or arguments.flags.handler_specs):
@@ -108,6 +110,7 @@ def run_check(arguments: Arguments) -> None:
         handlers = load(paths, arguments.flags).handlers
         templates.check(handler for handler in handlers if handler.user)
     signers = SignersCheck(handlers, _has_service_settings(paths))
+    unmet = [*needs_warnings(handlers, only_with_user=True)]  # The service's user may be unable to examine these.
     become_service_user()
     if is_service_user():
         print(f"checking as the service's user, {SERVICE_USER}, which must be able to read the files", flush=True)
@@ -118,6 +121,7 @@ def run_check(arguments: Arguments) -> None:
     files = [file for path in paths for file in config_files(path)]
     templates.check(handler for handler in config.handlers if not handler.user)
     warnings = [*config.notices, *templates.warnings, *signers.warnings]
+    warnings += [warning for warning in unmet if warning not in warnings]
     if is_service_user() and SERVICE_SETTINGS in paths and os.path.isdir(SYSTEMD_RUNTIME_DIRECTORY):
         warnings += sandbox_warnings(config, files)
     warnings += port_warnings(config, lowest_port() if is_service_user() else PRIVILEGED_PORTS)
@@ -177,6 +181,14 @@ def handler_warnings(handlers: Sequence[Handler]) -> Iterator[str]:
             yield f"handler {script}: {warning}"
         if warning := check_program(script, user):
             yield f"handler {warning}"
+
+
+def needs_warnings(handlers: Sequence[Handler], *, only_with_user: bool = False) -> Iterator[str]:
+    """Yield a warning for each program or file that a handler needs and cannot use. It has the number in `status`."""
+    for number, handler in enumerate(handlers, 1):
+        if handler.user or not only_with_user:
+            name = f'handler {number} (once = "{handler.once}")' if handler.once else f"handler {number}"
+            yield from (f"{name} will fail: {message}" for message in unmet_needs(handler))
 
 
 def unsigned_warnings(handlers: Sequence[Handler]) -> Iterator[str]:

@@ -31,3 +31,9 @@ def test_a_short_or_malformed_interval_is_an_error(handler_with, value):
 def test_only_a_trouble_handler_has_reminders(handler_with):
     with pytest.raises(ConfigError, match="remind: is only for"):
         handler_with('remind = "1h"', on="members")
+
+
+@pytest.mark.parametrize("value", ['"curl"', '[""]', '["curl, jq"]', '["etc/webhook.url"]', "[1]"])
+def test_needs_lists_only_names_and_absolute_paths(handler_with, value):
+    with pytest.raises(ConfigError, match="needs: expected a list"):
+        handler_with(f"needs = {value}")

@@ -31,8 +31,8 @@ SETTING_NAMES = """
     serf.queue_check_interval serf.queue_depth_warning serf.max_queue_depth serf.min_queue_depth serf.event_buffer
     serf.query_buffer serf.user_event_size_limit serf.query_size_limit serf.query_response_size_limit
     serf.query_timeout_mult serf.resolve_name_conflicts serf.coordinates serf.validate_node_names
-    handler.on handler.run handler.user handler.signers handler.queue handler.timeout handler.interval handler.after
-    handler.remind handler.once
+    handler.on handler.run handler.user handler.needs handler.signers handler.queue handler.timeout
+    handler.interval handler.after handler.remind handler.once
     handler.unsafe_names
     service.name service.port service.http service.tls_verify service.run service.user service.unit
     service.interval service.timeout service.fall service.rise
@@ -57,6 +57,7 @@ def test_the_fields_of_a_handler_have_the_names_under_which_the_handler_service_
         "signers",
         "after_s",
         "remind_s",
+        "needs",
     ]
     assert [field.name for field in fields(Handler)] == stored
 

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from gossipd.config.handlers import Handler
 from gossipd.core.events import MEMBERS, HandlerEvent, MemberEvent, QueryEvent, TroubleEvent
 from gossipd.daemon.engine import Engine
+from gossipd.daemon.handlers.dispatch.needs import unmet_needs
 from gossipd.daemon.handlers.launch.launcher import Launcher, ServiceUnreachable
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, Backlog
@@ -38,6 +39,7 @@ FAILURE_KEPT_S = 3600.0  # It stops being one if it does not run again for this 
 PILE_MIN = 3  # A queue with this many waiting runs is a fault if it has not moved for LONG_WAIT_S.
 WAIT_MAX_S = 300.0  # Any queue is a fault if a run has waited in it for this long.
 RECHECK_S = 5.0  # A handler that cannot run is checked again at most this often, because that looks up its user.
+NEEDS_RECHECK_S = 30.0  # The `needs` of a handler are checked this often while they are met.
 SIGNERS_REVIEW_S = 30.0  # After its signers have changed, it is checked for this long, while the service reads them.
 HIDDEN_SIGNERS_S = 600.0  # A file of signers that the daemon may not look at is checked this often.
 SERVICE_GRACE_S = 3.0  # The handler service may be unavailable for this long, as it is during an upgrade.
@@ -59,6 +61,7 @@ class _Record:
     cannot_run: bool = False
     signers_stamp: object = None  # This changes when the file of signers may have changed.
     verified_until: float = 0.0  # The handler is checked again until this time, even if it could run.
+    next_needs_check: float = 0.0
 
 
 class HandlerFaults:
@@ -82,10 +85,11 @@ class HandlerFaults:
             if handler not in self._records:
                 record = previous.pop(handler, _Record(number))
                 record.number = number
+                record.next_needs_check = 0.0
                 record.signers_stamp = _signers_stamp(handler, self._engine.clock())
                 self._records[handler] = record
         for record in previous.values():
-            for kind in ("cannot run", "fails", "stale", "drops"):
+            for kind in ("cannot run", "needs", "fails", "stale", "drops"):
                 self._faults.clear((record, kind))
 
     def failure_counts(self) -> dict[str, str]:
@@ -228,7 +232,21 @@ class HandlerFaults:
             for handler, record in self._records.items():
                 if record.cannot_run or now < record.verified_until:
                     self.verify_can_run(handler)
+        self._poll_needs(now)
         self._poll_queues(now)
+
+    def _poll_needs(self, now: float) -> None:
+        """Report each handler that lacks a program or a file. That does not keep its script from being run."""
+        for handler, record in self._records.items():
+            if now < record.next_needs_check:
+                continue
+            record.next_needs_check = now + NEEDS_RECHECK_S
+            if unmet := unmet_needs(handler):
+                record.next_needs_check = now + RECHECK_S
+                fault = self.fault(handler, "lacks a program or file that it needs", advise(*unmet))
+                self._faults.report((record, "needs"), fault)
+            else:
+                self._faults.clear((record, "needs"))
 
     def _poll_queues(self, now: float) -> None:
         """Report each handler behind whose running script the runs of configured handlers wait for too long."""

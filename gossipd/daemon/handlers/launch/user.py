@@ -39,6 +39,16 @@ class User:
         in_group = file.st_gid in os.getgrouplist(self.name, self._gid)
         return bool(file.st_mode & (stat.S_IRGRP if in_group else stat.S_IROTH))
 
+    def mode_allows(self, file: os.stat_result, access: int) -> bool:
+        """Return True if the file's mode grants this user `access`, which is os.R_OK or os.X_OK."""
+        if self.uid == ROOT_UID:
+            return access == os.R_OK or stat.S_ISDIR(file.st_mode) or bool(file.st_mode & 0o111)
+        if self.uid == file.st_uid:
+            return bool(file.st_mode >> 6 & access)
+        if file.st_gid in os.getgrouplist(self.name, self._gid):
+            return bool(file.st_mode >> 3 & access)
+        return bool(file.st_mode & access)
+
     def command_prefix(self) -> tuple[str, ...]:
         """Return the arguments that, placed before a command, run it as this user.
 

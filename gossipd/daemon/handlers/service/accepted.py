@@ -84,6 +84,8 @@ class AcceptedHandlers:
             del fields["after_s"]
         if not handler.remind_s:
             del fields["remind_s"]
+        if not handler.needs:
+            del fields["needs"]
         if handler.signers:
             fields[_NODE_NAME] = self._node_name
         else:
@@ -170,8 +172,14 @@ class AcceptedHandlers:
                 records = read_json(self._record_path)
                 verify_owner(self._record_path)
                 names = [fields.pop(_NODE_NAME) for fields in records if _NODE_NAME in fields]
-                handlers = [Handler(**{**each, "filters": tuple(map(tuple, each["filters"]))}) for each in records]
+                handlers = [_stored_handler(fields) for fields in records]
                 return handlers, names[0] if names else None
         except (ConfigError, LookupError, TypeError, AttributeError) as error:
             log.warning("ignoring the record of the last accepted handlers error=%r", str(error))
         return [], None
+
+
+def _stored_handler(fields: dict[str, Any]) -> Handler:
+    """Return the handler with these stored fields, in which JSON has turned the tuples into lists."""
+    tuples = {"filters": tuple(map(tuple, fields["filters"])), "needs": tuple(fields.get("needs", ()))}
+    return Handler(**{**fields, **tuples})
