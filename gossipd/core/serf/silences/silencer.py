@@ -2,7 +2,8 @@
 
 The record travels in Serf's ping query, under the extra key "Silence". A node that has stored it responds. Serf's
 agents and earlier versions of gossipd only acknowledge the ping and pass it on. Every push/pull has all records, which
-is how the members that are down or new receive them.
+is how the members that are down or new receive them. A member may also arrive through a node that lacks them, or
+return from a partition without any push/pull, so a few of the nodes that see it join start one with it.
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.serf.silences.codec import ID_DIGITS, decode_silence, encode_silence
 from gossipd.core.serf.silences.table import Silences
 from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.swim.table import Member, Status
+from gossipd.core.timers import TokenBucket
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import CommandError
 from gossipd.model.services.tags import NAME_LENGTH_MAX
@@ -27,6 +30,11 @@ from gossipd.text import format_duration, to_bytes
 
 STORED = b"\x01"
 """The response of a node that has the record."""
+SYNCS_PER_JOIN = 4
+"""How many nodes, on average, start a push/pull with a member that joins during a silence."""
+SYNCS_PER_S = 1.0
+SYNCS_AT_ONCE = 8
+"""One node's rate limit for those. The periodic push/pulls make up for what it omits."""
 
 
 class Silencer:
@@ -47,6 +55,7 @@ class Silencer:
         self._queries = queries
         self._responder = responder
         self._rng = rng
+        self._syncs = TokenBucket(SYNCS_PER_S, SYNCS_AT_ONCE)
         self._own_ids: list[str] = []  # The silences that this process has created.
 
     def add(self, command: AddSilence, id: int, now: float, out: list[Effect]) -> None:
@@ -73,6 +82,14 @@ class Silencer:
             raise CommandError(f"no silence has the ID {command.silence_id!r}")
         self._send(replace(silence, is_ended=True), id, now, out)
 
+    def on_join(self, member: Member, now: float, out: list[Effect]) -> None:
+        """Start a push/pull with a member that may lack a silence or its end, if this node is chosen for that."""
+        if not self._silences.has_unexpired(now) or self._roster.leaving:
+            return
+        is_chosen = self._rng.random() * (self._memberlist.up_count() - 1) < SYNCS_PER_JOIN
+        if is_chosen and self._syncs.take(now):
+            self._memberlist.push_pulls.start(member.address, False, lambda failure, now, out: None, now, out)
+
     def discard(self, *, keep_own: bool) -> None:
         """Drop the silences from before this node entered a cluster (see adoption.py)."""
         self._silences.keep_only(self._own_ids if keep_own else ())
@@ -89,7 +106,8 @@ class Silencer:
             unsupported = set(outcome.acked).difference(confirmed)
             failed = set(self._roster.departures.failed).difference(confirmed, unsupported)
             # Just after a start, the members in the snapshot may well be up, but they are no recipients yet.
-            unlisted = [member.name for member in self._roster.departures.restored_members()]
+            restored = self._roster.departures.restored_members()
+            unlisted = [member.name for member in restored if member.status is not Status.LEFT]
             expected = {*outcome.answered, *(outcome.silent or ()), *unlisted}
             unconfirmed = expected.difference(confirmed, unsupported, failed)
             result = SilenceOutcome(
