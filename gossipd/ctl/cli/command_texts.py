@@ -23,6 +23,7 @@ GROUPS = {
     "Add and remove machines": ("invite", "accept", "join", "leave", "forget", "force-leave"),
     "Run commands on members": ("exec", "cancel", "copy", "query", "event", "respond"),
     "Manage this machine": ("drain", "undrain", "tags", "reload", "render"),
+    "Manage alerts": ("silence", "alert"),
     "Manage encryption keys": ("keys", "keygen"),
     "Set up": ("migrate", "completion"),
 }
@@ -253,6 +254,34 @@ TEXTS = {
             ("gossipctl forget 'web[10-19]' db-4", "remove eleven machines"),
             ("gossipctl forget --failed-for 1h", "remove all that failed at least an hour ago"),
         ),
+    ),
+    "silence": CommandText(
+        description=(
+            "`silence add` needs --node, --service, both or --all, an end and a reason. A member's silence covers all "
+            "its troubles, and the outage of a service whose instances are all on silenced members. A service's "
+            "silence covers its instances and its outage, but not the failure of a machine. What is still broken at "
+            "the end is sent then, and an alert from before the silence still gets its all-clear.\n"
+            "A silence holds on all members and across restarts. Members that are down or new receive it when they "
+            "join. It changes neither DNS, generated files nor the exit status of `gossipctl status`. Adding and "
+            "ending one need the admin permission. "
+            "Exit status 3: the member or service does not exist. Exit status 4: the change was made, but some live "
+            "members did not confirm it, or ignore the new silence because they run Serf or an earlier gossipd."
+        ),
+        examples=(
+            ("gossipctl silence add --node db1 --for 2h --reason 'new disk'", "silence a machine"),
+            ("gossipctl silence add --service shop --until 18:00 --reason upgrade", "silence a service"),
+            ("gossipctl silence list", "show the silences and their IDs"),
+            ("gossipctl silence end 3fa85f64", "end one early"),
+        ),
+    ),
+    "alert": CommandText(
+        description=(
+            "Runs each trouble handler of this member for a test alert and then for its all-clear, with the user and "
+            "the sandbox of a real alert, and shows the output of each script that fails. Run it on every member "
+            "that has such a handler. It needs the admin permission. "
+            "Exit status 1: all handlers failed. Exit status 3: this member has none. Exit status 4: some failed."
+        ),
+        examples=(("gossipctl alert test", "verify that this member's alerts arrive"),),
     ),
     "discover": CommandText(
         description=(

@@ -102,7 +102,7 @@ class Command:
         min_arguments: int = 0,
         max_arguments: int = 0,
         options: tuple[Option, ...] = (),
-        hint: str = "",
+        hint: str | tuple[str, ...] = "",
     ) -> None:
         self.name = name
         self.summary = summary

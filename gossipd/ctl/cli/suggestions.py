@@ -19,6 +19,8 @@ SUGGESTIONS = {
     **dict.fromkeys(["service", "catalog", "checks", "backends", "instances"], "gossipctl services {}"),
     **dict.fromkeys(["maint", "maintenance", "cordon"], "gossipctl drain {}"),
     **dict.fromkeys(["uncordon", "resume"], "gossipctl undrain {}"),
+    **dict.fromkeys(["mute", "snooze", "downtime"], "gossipctl silence add {}"),
+    **dict.fromkeys(["unmute", "unsilence"], "gossipctl silence end {}"),
     "history": "gossipctl events --since yesterday",
     "tail": "gossipctl events",
     "rename": "hostnamectl set-hostname NAME; systemctl restart gossipd",

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from gossipd.client.blocking import Trouble
 from gossipd.client.operations.health import Report
+from gossipd.ctl.silences import silence_json
 from gossipd.model.trouble_groups import TroubleGroup, by_importance, group_troubles
 from gossipd.text import printable, rfc3339
 
@@ -25,6 +26,7 @@ def status_json(report: Report, now: float) -> dict[str, object]:
         "troubles": [trouble_json(trouble) for trouble in troubles],
         "groups": [_group_json(group, positions) for group in group_troubles(health.troubles, report.members, now)],
         "left": [{"name": name, "since": rfc3339(since)} for name, since in sorted(health.left.items())],
+        "silences": [silence_json(silence) for silence in health.silences],
     }
 
 

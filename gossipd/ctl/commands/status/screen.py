@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from gossipd.client.blocking import Trouble
+from gossipd.client.blocking import Silence, Trouble
 from gossipd.client.operations.health import Report
+from gossipd.ctl.silences import describe_end, describe_scope
 from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import BOLD, colored, colors_wanted
 from gossipd.ctl.text.wrapping import rows_needed, wrap
@@ -28,6 +29,7 @@ NAMES_IN_TITLE_MAX = 3  # Up to this many members are named in the title, if it 
 NAME_LINES_MAX = 3  # If the rows are limited, the names of a group fill at most this many lines.
 REASONS_MAX = 3  # If the rows are limited, a group with more troubles does not list the reason of each.
 SERVICES_MAX = 8  # If the rows are limited, a group names at most this many of the services that it took down.
+SILENCES_MAX = 3  # If the rows are limited, further silences are only counted.
 ADD_ALL = advise("to see everything, add --all")
 
 
@@ -72,9 +74,11 @@ def when_left(left: Mapping[str, float], now: float) -> str:
 
 
 def status_text(report: Report, now: float, room: Room) -> str:
-    """Format the headline, the groups of troubles, and the members that left recently. `now` is in Unix seconds."""
+    """Format the headline, the groups of troubles, the silences and recent leaves. `now` is in Unix seconds."""
     health = report.health
     paragraphs = [_group_paragraph(group, now, room) for group in group_troubles(health.troubles, report.members, now)]
+    if health.silences:
+        paragraphs.append(_silences_paragraph(health.silences, now, room))
     if health.left:
         paragraphs.append(_left_paragraph(health.left, now, room))
     return _fill(wrap(headline(report), room.columns), paragraphs, room, ADD_ALL)
@@ -134,6 +138,21 @@ def _group_paragraph(group: TroubleGroup[Trouble], now: float, room: Room) -> _P
         is_cut = is_cut or (room.rows is not None and len(group.services_down) > SERVICES_MAX)
     body += [line for sentence in group.advice for line in _advice_lines(sentence, columns, INDENT)]
     return _Paragraph(printable(group.cause), title, body, is_cut)
+
+
+def _silences_paragraph(silences: Sequence[Silence], now: float, room: Room) -> _Paragraph:
+    """Return the lines about the silences, the broadest first. They are no trouble, so they have no title."""
+    ordered = sorted(silences, key=lambda silence: bool(silence.member) + bool(silence.service))
+    shown = ordered if room.rows is None else ordered[:SILENCES_MAX]
+    lines = []
+    for silence in shown:
+        text = f"alerts are silenced for {describe_scope(silence)} until {describe_end(silence, now)}"
+        author = f", by {silence.author}" if silence.author else ""
+        lines += wrap(text, room.columns, INDENT, first="")
+        lines += wrap(printable(f"{silence.reason} (ID {silence.id}{author})"), room.columns, INDENT)
+    if omitted := len(silences) - len(shown):
+        lines.append(f"and {pluralize(omitted, 'more silence')}")
+    return _Paragraph("silences", [], lines, is_cut=omitted > 0)
 
 
 def _left_paragraph(left: Mapping[str, float], now: float, room: Room) -> _Paragraph:

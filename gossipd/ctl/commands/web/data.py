@@ -10,13 +10,14 @@ from functools import cache, lru_cache, partial
 from math import inf
 from typing import Any
 
-from gossipd.client.blocking import Trouble
+from gossipd.client.blocking import Silence, Trouble
 from gossipd.ctl.commands.status.document import advice_json
 from gossipd.ctl.commands.web.cluster import Cluster, State, cached_order
 from gossipd.ctl.commands.web.history import Episode, History
 from gossipd.ctl.commands.web.inventory import Inventory
 from gossipd.ctl.commands.web.sources import CHANGES_MAX, period_start
 from gossipd.ctl.commands.web.timeline import Row, incidents_of, ranges_of, row_tag, rows_of
+from gossipd.ctl.silences import describe_scope
 from gossipd.ctl.text.cutting import ELLIPSIS
 from gossipd.ctl.text.short_names import shorten_names
 from gossipd.model.incidents import LENGTH_MAX_S
@@ -49,6 +50,7 @@ def page_data(history: History, since: str = "", *, live: bool = True) -> Json:
         "suspects": cluster.suspects,
         "doubt": cluster.doubt and {"reason": cluster.doubt.reason, "since": _ms(cluster.doubt.since)},
         "groups": [_group_json(cluster, group_id) for group_id in cluster.groups],
+        "silences": [_silence_json(silence) for silence in cluster.health.silences],
         "main_failure": cluster.failures[0] if cluster.failures else None,
         "timeline": _timeline_json(history, since),
         "members": _members_json(history, inventory),
@@ -94,6 +96,16 @@ def _group_json(cluster: Cluster, group_id: str) -> Json:
         # The table shows this tag first in each row that has it.
         "typical_tag": next((_tag_text(tag) for tag in group.shared_tags[:1] if 2 * tag.affected > size), None),
         "advice": [part for sentence in group.advice for part in advice_json(sentence)],
+    }
+
+
+def _silence_json(silence: Silence) -> Json:
+    return {
+        "id": silence.id,
+        "scope": describe_scope(silence),
+        "until": _ms(round(silence.until)),
+        "reason": silence.reason,
+        "author": silence.author,
     }
 
 

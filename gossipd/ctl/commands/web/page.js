@@ -25,6 +25,7 @@ function draw() {
         {},
         noticeView(cluster, doubt),
         cluster && h("div", {id: "overview"}, troublesView(cluster, doubt), timelineView(cluster, doubt)),
+        cluster && silencesView(cluster, doubt),
         cluster && membersView(cluster, doubt),
       ),
       selected && !selected.inTable && h("div", {id: "popover"}, detailsView(cluster, doubt)),

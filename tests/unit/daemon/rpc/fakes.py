@@ -107,6 +107,23 @@ class NoLog:
         pass
 
 
+class FakeAlerts:
+    """The commands of a daemon that has one silence and one trouble handler."""
+
+    SILENCE = {"Id": "3f", "Member": "beta", "Service": "", "Reason": "x", "Author": "ann", "Since": 1.0, "Until": 9.0}
+
+    def silences(self):
+        return [self.SILENCE]
+
+    def change_silence(self, command, done):
+        members = {"Confirmed": ["alpha"], "Unconfirmed": ["beta"], "Unsupported": [], "Failed": ["gamma"]}
+        done({"Silence": self.SILENCE, "Saved": True, **members}, "")
+
+    def test(self, done):
+        result = {"Script": "true", "Once": "", "Ok": True, "Status": 0, "TimedOut": False, "Output": ""}
+        done({"Handlers": [result]}, "")
+
+
 class FakeBackend:
     """A backend that also serves as its own engine and node.
 
@@ -136,6 +153,7 @@ class FakeBackend:
         self.coordinates: dict[str, Coordinate] = {}
         self.invitations = FakeInvitations()
         self.next_key = FakeNextKey()
+        self.alerts = FakeAlerts()
         self.sightings: dict[str, Any] = {"Cluster": "", "Links": [], "Seen": []}
         self.reload_outcome: tuple[object, str] = (Changes([], []), "")
         self.set: list[dict[str, Any]] = []  # returned by `settings`

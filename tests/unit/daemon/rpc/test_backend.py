@@ -30,6 +30,7 @@ def a_quiet_backend() -> Backend:
     engine.clock, engine.wall = lambda: 7.5, lambda moment: moment + 1000
     parts = {
         "engine": engine,
+        "alerts": Fake(silences=list),
         "settings": Fake(config=Config()),
         "health": Fake(status_line=lambda: "3 members"),
         "seeds": Fake(report=dict, pending=dict),
@@ -73,6 +74,7 @@ def test_the_health_reply_dates_its_troubles_by_the_wall_clock():
     backend.health.troubles = lambda: [Trouble(TroubleCause.DOWN, ("bea",), 2.0, "silent")]
     body = backend.health_body()
     (trouble,) = body.pop("Troubles")
+    assert body.pop("Silences") == []
     assert body == {"Cluster": "prod", "Node": "ann", "Members": 3, "Failed": ["bea"], "Left": {}, "CanCheck": True}
     assert (trouble["Cause"], trouble["Since"], trouble["Reason"]) == ("down", 1002.0, "silent")
 

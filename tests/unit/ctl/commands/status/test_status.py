@@ -81,6 +81,7 @@ def test_the_status_as_json_has_the_values_of_the_daemon(ctl, daemon):
         "failed": 2,
         "ok": False,
         "members_needed": 0,
+        "silences": [],
         "left": [
             {"name": "db1", "since": "2027-01-15T08:00:00.000Z"},
             {"name": "web9", "since": "2027-01-15T07:59:59.000Z"},

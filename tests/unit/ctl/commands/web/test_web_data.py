@@ -51,6 +51,7 @@ def test_the_summary_of_the_cluster():
         "suspects": 2,
         "doubt": {"reason": "why", "since": ms(-5)},
         "main_failure": None,
+        "silences": [],
     }
     assert sent(members)["live"] and sent(members)["doubt"] is None
 

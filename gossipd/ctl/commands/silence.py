@@ -1,0 +1,173 @@
+"""`gossipctl silence`: creates, lists and ends the silences that hold back alerts."""
+
+from __future__ import annotations
+
+import re
+import sys
+from datetime import datetime, timedelta
+from time import time
+
+from gossipd.client.blocking import Client, SilenceChange
+from gossipd.client.operations.query_sender import invoking_user
+from gossipd.client.services import services_in
+from gossipd.ctl.cli.arguments import Arguments, UsageError
+from gossipd.ctl.connection import connect
+from gossipd.ctl.member_names import reject_range, suggest_members
+from gossipd.ctl.service_names import suggest_service
+from gossipd.ctl.silences import describe_end, describe_scope, silence_json
+from gossipd.ctl.text.columns import KEEP, MINOR, NAMES, TEXT
+from gossipd.ctl.text.names import names_in_sentence
+from gossipd.ctl.text.output import CommandFailed, Exit, show, show_message, warn
+from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.tables import table
+from gossipd.model.silences import LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX
+from gossipd.text import format_duration, pluralize, printable, to_bytes
+
+ADD_OPTIONS = ("node", "service", "all", "for", "until", "reason", "force")
+EXAMPLE = "gossipctl silence add --node NAME --for 2h --reason 'new disk'"
+WAITING = "waiting for the members to confirm"
+
+
+def run(arguments: Arguments) -> int:
+    """Run the action that the first word names, by default `list`, and return the exit status."""
+    has_add_options = any(key in arguments.values for key in ADD_OPTIONS)
+    match arguments.words:
+        case ["add"]:
+            return _add(arguments)
+        case [] | ["list"] if not has_add_options:
+            return _list(arguments)
+        case ["end", id] if not has_add_options:
+            return _end(arguments, id)
+        case ["end", *_]:
+            raise UsageError("silence end takes only one ID. To see the IDs, run:", "gossipctl silence list")
+        case ["list", *_]:
+            raise UsageError("silence list takes no filters")
+        case ["add", word, *_]:
+            raise UsageError(f"unexpected argument {word!r}; write it as in:", EXAMPLE)
+    raise UsageError("silence needs add, list or end, as in:", EXAMPLE)
+
+
+def _list(arguments: Arguments) -> int:
+    with connect(arguments) as client:
+        silences = client.silences()
+    now = time()
+    rows = [
+        [one.id, one.member or "*", one.service or "*", format_duration(one.until - now), one.author, one.reason]
+        for one in silences
+    ]
+    text = table(
+        ["ID", "MEMBER", "SERVICE", "ENDS IN", "AUTHOR", "REASON"],
+        [[printable(cell) for cell in row] for row in rows],
+        roles=[KEEP, NAMES, KEEP, KEEP, MINOR, TEXT],
+        arguments=arguments,
+    )
+    show(arguments, {"silences": [silence_json(one) for one in silences]}, text if rows else "no silences\n")
+    return Exit.OK
+
+
+def _add(arguments: Arguments) -> int:
+    member, *others = arguments.texts("node") or [""]
+    if others:
+        raise UsageError("a silence has only one --node; add one for each member")
+    service = arguments.service()
+    everything = arguments.flag("all")
+    reason = arguments.text("reason")
+    if everything and (member or service):
+        raise UsageError("--all cannot be combined with --node or --service")
+    if not (everything or member or service):
+        raise UsageError("silence add needs --node, --service or both, or --all to silence everything")
+    length_s = _length_s(arguments)
+    if not reason.strip():
+        raise UsageError("silence add needs --reason, so that others can see why there are no alerts")
+    if len(to_bytes(reason)) > REASON_BYTES_MAX:
+        raise UsageError(f"option --reason: the text is longer than {REASON_BYTES_MAX} bytes")
+    with connect(arguments) as client:
+        client.silences()  # An earlier daemon is reported before any mistake in the names.
+        _validate_names(client, member, service, arguments)
+        with Progress(lambda: WAITING):
+            change = client.add_silence(
+                length_s, reason, member=member, service=service, everything=everything, author=invoking_user()
+            )
+    silence = change.silence
+    text = f"added silence {printable(silence.id)} for {describe_scope(silence)} until {describe_end(silence, time())}"
+    code = _report(arguments, change, text, "may still send these alerts")
+    if change.unsupported:
+        warn(f"Serf and earlier versions of gossipd ignore silences: {names_in_sentence(change.unsupported)}")
+        return Exit.PARTIAL
+    return code
+
+
+def _end(arguments: Arguments, id: str) -> int:
+    with connect(arguments) as client, Progress(lambda: WAITING):
+        change = client.end_silence(id)
+    text = f"ended silence {printable(id)} for {describe_scope(change.silence)}"
+    return _report(arguments, change, text, "may still hold back these alerts")
+
+
+def _report(arguments: Arguments, change: SilenceChange, text: str, risk: str) -> int:
+    """Print a change and the members that lack it, and return the exit status."""
+    record = {
+        "silence": silence_json(change.silence),
+        "confirmed": change.confirmed,
+        "unconfirmed": change.unconfirmed,
+        "unsupported": change.unsupported,
+        "failed": change.failed,
+        "saved": change.saved,
+    }
+    show_message(arguments, record, f"{text}; confirmed by {pluralize(len(change.confirmed), 'member')}\n")
+    sys.stdout.flush()  # Warnings then follow it in a log that has both streams.
+    if change.failed:
+        warn(f"failed members receive the change when they are back: {names_in_sentence(change.failed)}")
+    if not change.saved:
+        warn("this node has not saved the change in a snapshot; after a restart, it depends on the other members")
+    if change.unconfirmed:
+        warn(f"{names_in_sentence(change.unconfirmed)} did not confirm, and {risk} until the change arrives")
+        return Exit.PARTIAL
+    return Exit.OK
+
+
+def _validate_names(client: Client, member: str, service: str, arguments: Arguments) -> None:
+    """Raise CommandFailed for a range, and without --force if the member, the service or their pair does not exist."""
+    services_of: dict[str, set[str]] = {name: set() for name in client.failure_ages()}
+    services_of |= {one.name: set(services_in(one.tags)) for one in client.members(unlisted=True)}
+    services = services_of.get(member, set()) if member else set[str]().union(*services_of.values())
+    if member and member not in services_of:
+        reject_range(member, services_of, arguments)
+        if "*" in member:
+            raise CommandFailed(Exit.NO_MATCH, f"silence needs one name, but {member!r} has a wildcard")
+        error = f"no member is named {member!r}{suggest_members([member], services_of) or '.'}"
+    elif service and service not in services:
+        who = f"{member} has no" if member else "no member has a"
+        error = f"{who} service named {service!r}{suggest_service([service], sorted(services)) or '.'}"
+    else:
+        return
+    if not arguments.flag("force"):
+        raise CommandFailed(Exit.NO_MATCH, f"{error} If it does not exist yet, add --force")
+
+
+def _length_s(arguments: Arguments) -> float:
+    """Return the length that --for or --until gives. Raises UsageError."""
+    if bool(arguments.text("for")) == bool(arguments.text("until")):
+        raise UsageError("silence add needs either --for, such as 2h, or --until, such as 18:00")
+    if arguments.text("for"):
+        return arguments.seconds("for", 0.0, minimum=LENGTH_MIN_S, maximum=LENGTH_MAX_S, require_unit=True)
+    return seconds_until(arguments.text("until"), time())
+
+
+def seconds_until(text: str, now: float) -> float:
+    """Return the time from `now` to an ISO 8601 time, or to the next such time of day. Raises UsageError."""
+    try:
+        if re.fullmatch(r"\d?\d:\d\d", text):
+            end = datetime.combine(datetime.fromtimestamp(now), datetime.strptime(text, "%H:%M").time())
+            if end.timestamp() <= now:
+                end += timedelta(days=1)
+        else:
+            end = datetime.fromisoformat(text)
+        length_s = end.timestamp() - now
+    except (ValueError, OverflowError):
+        raise UsageError(f"option --until: {text!r} is not a time such as 18:00 or '2026-12-22 18:00'") from None
+    if length_s < LENGTH_MIN_S:
+        raise UsageError(f"option --until: {text!r} is in the past")
+    if length_s > LENGTH_MAX_S:
+        raise UsageError(f"option --until: {text!r} is more than {format_duration(LENGTH_MAX_S)} away")
+    return length_s

@@ -1,0 +1,34 @@
+"""Describes a silence for `gossipctl silence`, `status` and `web`."""
+
+from __future__ import annotations
+
+from time import localtime, strftime
+
+from gossipd.client.records import Silence
+from gossipd.text import format_duration, printable, rfc3339
+
+
+def silence_json(silence: Silence) -> dict[str, object]:
+    """Return the SILENCE object of docs/json.md."""
+    return {
+        "id": silence.id,
+        "member": silence.member or None,
+        "service": silence.service or None,
+        "since": rfc3339(silence.since),
+        "until": rfc3339(silence.until),
+        "reason": silence.reason,
+        "author": silence.author,
+    }
+
+
+def describe_scope(silence: Silence) -> str:
+    """Return what is silenced as printable text, such as "service shop on web2"."""
+    if not silence.service:
+        return printable(f"member {silence.member}") if silence.member else "everything"
+    return printable(f"service {silence.service} on {silence.member or 'all members'}")
+
+
+def describe_end(silence: Silence, now: float) -> str:
+    """Return the local time of the end and the time that remains, such as "2026-12-22 18:00 CET (1h5m left)"."""
+    clock_time = strftime("%Y-%m-%d %H:%M %Z", localtime(round(silence.until)))
+    return f"{clock_time} ({format_duration(round(silence.until - now))} left)"
