@@ -62,6 +62,7 @@ class Isolation:
         self.isolated = False
         self.since = 0.0  # The start of the first probe that got no response, in monotonic seconds.
         self._last_response = -inf
+        self._is_announced = False  # All other members had announced a stop when the isolation began.
         self._rounds = 0  # The rounds of pings in the current search.
         self._next_round = inf  # This is inf unless a search is in progress.
         self._isolated_s = 0.0  # The duration of all isolations that have ended.
@@ -98,7 +99,8 @@ class Isolation:
             self._isolated_s += now - self.since
             for doubt in self._doubts:
                 doubt.end = min(doubt.end, now)
-            self._states.probe_history.note_outage(self._config.name, self.since)
+            if not self._is_announced:
+                self._states.probe_history.note_outage(self._config.name, self.since)
             self._states.delegate.on_isolation(False, now - self.since, now, out)
 
     def on_probe_failed(self, started: float, ping_was_sent: bool, now: float) -> None:
@@ -119,6 +121,8 @@ class Isolation:
         self._next_round = now + (self._config.probe_interval_s if self.isolated else self._config.probe_timeout_s)
         if self._rounds == ROUNDS and not self.isolated:
             self.isolated = True
+            local = self._states.local
+            self._is_announced = all(member is local or member.announced_stop for member in self._states.members.up)
             if self._states.members.up_count() > 2:  # The silence of a single peer is more likely its own fault.
                 self._doubts.append(_Doubt(self.since, inf, self._connected_s(now) + RETURN_S))
             self._states.delegate.on_isolation(True, now - self.since, now, out)

@@ -201,3 +201,20 @@ def test_the_failure_of_a_single_peer_is_believed(others: str, expected: list[st
     bench.add(*others)
     bench.run(20.0)
     assert bench.prober.isolation.isolated and doubtful(bench, 20.0) == expected
+
+
+@pytest.mark.parametrize(
+    ("others", "stopped", "is_outage"), [("b", "b", False), ("bc", "bc", False), ("bc", "b", True)]
+)
+def test_an_isolation_is_no_outage_if_all_others_announced_a_stop(others: str, stopped: str, is_outage: bool) -> None:
+    bench = Bench(probe_interval_s=1000)
+    bench.add(*others)
+    for name in stopped:
+        bench.states.on_alive(alive(name, 2, stopping=True), None, 9.0, bench.out)
+    isolate(bench, 10.0)
+    bench.states.on_alive(alive("b", 3), None, 20.0, bench.out)
+    bench.prober.isolation.on_response(20.0, bench.out)
+    assert ("me" in bench.states.probe_history.outages) == is_outage
+    isolate(bench, 30.0)
+    bench.prober.isolation.on_response(40.0, bench.out)
+    assert bench.states.probe_history.outages["me"][-1] == 30.0
