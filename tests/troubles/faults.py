@@ -117,6 +117,18 @@ def duplicate_address(cluster: Cluster) -> None:
         cluster[machine].run("ip", "neigh", "replace", host, "lladdr", hardware_address, "dev", "eth0")
 
 
+def replace_machine(cluster: Cluster, key: str = "") -> None:
+    """Switch g3 off, and give its address to the spare machine, which runs a daemon without seeds if it gets a key."""
+    cluster.unplug("g3")
+    cluster.agents["g3"].kill()
+    for machine in ("g1", "g2"):
+        wait_until(lambda machine=machine: cluster.agents[machine].statuses()["g3"] == "failed", "g3 has failed")
+    duplicate_address(cluster)
+    if key:
+        cluster.configure(SPARE, keys=[key], seeds=())
+        cluster.start(SPARE)
+
+
 def remove_duplicate_address(cluster: Cluster) -> None:
     cluster.unplug(SPARE)
     for machine in ("g1", "g2", SERF):

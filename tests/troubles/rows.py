@@ -142,6 +142,20 @@ ADDRESSES = [
         all_blame("g3", [Cause.UNREACHABLE, Cause.ADDRESS], UNREACHABLE_SYMPTOMS)
         | g3_says([Cause.ISOLATED, Cause.UNREACHABLE, Cause.ADDRESS]),
     ),
+    *(
+        Row(
+            f"address-taken-{name}",
+            partial(faults.replace_machine, key=key),
+            expected=saying("address", all_blame("g3", causes)),
+            not_asked=(SPARE,),
+            gone=("g3",),
+        )
+        for name, key, causes in (
+            ("no-daemon", "", [Cause.CRASH, Cause.DOWN]),
+            ("other-name", KEY, [Cause.RENAMED, Cause.UNREACHABLE]),
+            ("other-key", NEW_KEY, [Cause.KEY]),
+        )
+    ),
 ]
 
 # What the observers should say if g3 does not let in these protocols, from all members and from g2 alone. `udp there`

@@ -7,7 +7,7 @@ from math import inf
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis.evidence.signs import SIGN_KEPT_S, Sign, Signs
 from gossipd.core.diagnosis.paths.messages import Hint
-from gossipd.core.diagnosis.paths.path import Outcome, Path, Result, Test
+from gossipd.core.diagnosis.paths.path import Outcome, Path, Result, Symptom, Test
 from gossipd.core.diagnosis.paths.tester import Tester
 from gossipd.core.diagnosis.rules import wording
 from gossipd.core.diagnosis.rules.blame import MemberFinding
@@ -143,6 +143,8 @@ class Findings:
         tested = self._finding_of(member.name, now)
         if tested is not None and tested.cause is TroubleCause.UNKNOWN:
             tested = None
+        if tested is not None and tested.symptom is Symptom.OTHER_LISTENER and self._has_successor(member):
+            tested = None  # The listener is known, so only a sign of life has anything to add.
         since = min(member.changed, tested.since) if tested else member.changed
         if tested is not None and not traits_of(tested.cause).may_be_gone:
             return tested._replace(since=since)
@@ -155,8 +157,12 @@ class Findings:
             return self._running(member, sign, since)
         has_other_cause = member.cause not in (Cause.PORT_REFUSED, Cause.STOPPED, Cause.KEY_MISMATCH)
         if tested is not None and tested.cause is TroubleCause.CRASH and has_other_cause:
-            return tested._replace(since=since)
+            symptom = Symptom.REFUSED_AFTER_SILENCE if member.cause is Cause.NO_RESPONSE else None
+            return tested._replace(since=since, symptom=symptom)
         return None
+
+    def _has_successor(self, member: Member) -> bool:
+        return bool(self._signs.other_member_at(member.name, member.address))
 
     def _is_elsewhere(self, address: Address, sign: Sign) -> bool:
         """Return True if a node advertises an address of this machine, but has sent from another host."""
@@ -170,12 +176,12 @@ class Findings:
         return self._signs.other_member_at(local.name, local.address) or next(names, "")
 
     def _running(self, member: Member, sign: Sign, since: float) -> Result:
-        cause, observed, _ = explain_running(member.address, sign)
         path = self._tester.paths.get(member.name)
         failure = path.connections.all[-1].failure if path and path.connections.all else None
+        cause, observed, symptom = explain_running(member.address, sign, failure)
         if cause is TroubleCause.UNREACHABLE and failure and failure.kind is FailureKind.READ_TIMEOUT:
             return Result(Test.PING, Outcome.FAILED, wording.OVERLOADED, TroubleCause.OVERLOAD, since)
-        return Result(Test.PING, Outcome.FAILED, observed, cause, since)
+        return Result(Test.PING, Outcome.FAILED, observed, cause, since, symptom)
 
     def _with_shared_address(self, found: MemberFinding) -> MemberFinding:
         """Add to the finding of a member that does not respond that another member has its address, if that is so."""
@@ -192,7 +198,9 @@ class Findings:
         sign = self._signs.by_name(found.name)
         if self._is_elsewhere(found.address, sign):
             cause, observed, _ = explain_running(found.address, sign)
-            finding = finding._replace(cause=cause, observed=observed)
+            finding = finding._replace(cause=cause, observed=observed, symptom=None)
+        elif finding.cause is TroubleCause.UNREACHABLE and finding.symptom in (None, Symptom.OTHER_LISTENER):
+            finding = finding._replace(symptom=Symptom.ADDRESS_TAKEN)
         return found._replace(result=finding._replace(observed=finding.observed + remark))
 
     # Nodes that could not become members

@@ -64,6 +64,12 @@ class Symptom(Enum):
     """A TCP connection is accepted, but the request fails."""
     ONLY_THIS_PATH = auto()
     """Other members reach the member."""
+    OTHER_LISTENER = auto()
+    """Something accepts connections at the member's address, but does not respond as that member."""
+    ADDRESS_TAKEN = auto()
+    """The member's address leads to another member, or to this node."""
+    REFUSED_AFTER_SILENCE = auto()
+    """The member's machine fell silent, and now some machine refuses the port at its address."""
 
 
 class Result(NamedTuple):

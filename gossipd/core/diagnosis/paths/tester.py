@@ -202,6 +202,12 @@ class Tester:
             path.incoming_tcp.add(Trial(request.sent))
         self._on_report(path.name, report, now)
 
+    def on_echo(self, ping: Ping, now: float) -> None:
+        """Record that the ping of a trial has arrived at this node itself, perhaps from another of its addresses."""
+        if ping.seq in self._awaited:
+            path, _, _ = self._awaited[ping.seq]
+            self._signs.note_echo(path.address, now)
+
     def paths_at(self, address: Address) -> list[Path]:
         """Return the paths that lead to `address`."""
         return [path for path in self.paths.values() if path.address == address]

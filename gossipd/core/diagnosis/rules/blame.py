@@ -19,6 +19,7 @@ from gossipd.model.troubles import Trouble, TroubleCause, first_few
 
 _SELF_EVIDENT = (TroubleCause.ADVERTISE, TroubleCause.CRASH, TroubleCause.OVERLOAD, TroubleCause.UNKNOWN)
 """A member's own responses show these causes, or they blame nothing, so they need no control."""
+_SELF_EVIDENT_SYMPTOMS = (Symptom.OTHER_LISTENER, Symptom.ADDRESS_TAKEN)
 _CAUSE_OF_THIS_MACHINE = {
     TroubleCause.DOWN: TroubleCause.ISOLATED,
     TroubleCause.KEY: TroubleCause.OWN_KEY,
@@ -58,7 +59,7 @@ def assign_blame(findings: Sequence[MemberFinding], own_address: Address, twin: 
         together = [
             finding
             for finding in failing
-            if not finding.has_control and (test in TESTS_OF_THIS_NODE or finding.result.cause not in _SELF_EVIDENT)
+            if not finding.has_control and (test in TESTS_OF_THIS_NODE or _needs_control(finding.result))
         ]
         if _points_to_this_machine(test, together):
             own.append(_trouble_of_this_machine(together, own_address, twin if test in TESTS_OF_THIS_NODE else ""))
@@ -66,6 +67,10 @@ def assign_blame(findings: Sequence[MemberFinding], own_address: Address, twin: 
             failing = [finding for finding in failing if finding not in together]
         of_members += [trouble_of_member(finding, own_address) for finding in failing]
     return Blame(own[0] if own else None, of_members, is_cut_off, {finding.name for finding in unrouted})
+
+
+def _needs_control(result: Result) -> bool:
+    return result.cause not in _SELF_EVIDENT and result.symptom not in _SELF_EVIDENT_SYMPTOMS
 
 
 def _missing_route(unrouted: Sequence[MemberFinding]) -> Trouble:
@@ -112,8 +117,8 @@ def trouble_of_member(finding: MemberFinding, own_address: Address) -> Trouble:
     """Return the trouble of one member with a finding."""
     result = finding.result
     is_locked_out = result.cause is TroubleCause.KEY and not finding.is_up
-    template = wording.INVITE if is_locked_out else wording.about_member(result.test, result.cause, result.symptom)
-    if not finding.has_control and result.cause not in _SELF_EVIDENT:
+    template = wording.READMIT if is_locked_out else wording.about_member(result.test, result.cause, result.symptom)
+    if not finding.has_control and _needs_control(result):
         template = advise(wording.NO_CONTROL, *template)
     return wording.member_trouble(
         result.cause, (finding.name,), result.since, result.observed, template, finding.address, own_address[1]

@@ -22,7 +22,7 @@ from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.probe import FIREWALL_ERROR
 from gossipd.core.swim.probe_history import BEHIND_S
-from gossipd.core.wire.reasons import KEY_REASONS, OTHER_CLUSTER, WRONG_LABEL
+from gossipd.core.wire.reasons import KEY_REASONS, OTHER_CLUSTER, RESET, WRONG_LABEL
 from gossipd.model.troubles import Reason, TroubleCause, traits_of
 from gossipd.text import format_duration
 
@@ -50,6 +50,7 @@ CLOCK_DIFFERENCE_MAX_S = 150
 NO_ROUTE_ERROR = "ENETUNREACH"
 
 _CONNECT_FAILURES = (FailureKind.REFUSED, FailureKind.CONNECT_TIMEOUT, FailureKind.CONNECT_ERROR)
+_WRONG_REPLIES = (FailureKind.BAD_REPLY, FailureKind.REMOTE_ERROR)
 
 
 class Explained(NamedTuple):
@@ -189,10 +190,11 @@ class Judge:
         if kind is FailureKind.READ_TIMEOUT:
             return Explained(TroubleCause.OVERLOAD, wording.OVERLOADED)
         if has_sign:
-            running = explain_running(path.address, sign)
+            running = explain_running(path.address, sign, failure)
             return running._replace(observed=running.observed + seen)
-        if kind in (FailureKind.BAD_REPLY, FailureKind.REMOTE_ERROR):
-            return Explained(TroubleCause.UNREACHABLE, wording.OTHER_LISTENER.format(where=where) + seen)
+        if kind in _WRONG_REPLIES:
+            symptom = Symptom.OTHER_LISTENER if _shows_other_listener(failure) else None
+            return Explained(TroubleCause.UNREACHABLE, wording.OTHER_LISTENER.format(where=where) + seen, symptom)
         if kind is FailureKind.REFUSED or path.refused_at >= silent_from:
             return Explained(TroubleCause.CRASH, wording.NOT_RUNNING)
         return Explained(TroubleCause.DOWN, wording.SILENT.format(where=where) + seen)
@@ -385,13 +387,23 @@ def _may_be_one_stall(late: list[Trial], timeout_s: float) -> bool:
     return sent_within_s < timeout_s / 2 or acked_within_s < sent_within_s / 2
 
 
-def explain_running(address: Address, sign: Sign) -> Explained:
-    """Return the cause and the description for a member that shows `sign`, but does not respond at `address`."""
+def _shows_other_listener(failure: ExchangeFailure | None) -> bool:
+    """Return True if a program has turned down a TCP ping. A firewall can cause a reset, and the member a key error."""
+    return failure is not None and failure.kind in _WRONG_REPLIES and failure.reason not in (RESET, *KEY_REASONS)
+
+
+def explain_running(address: Address, sign: Sign, failure: ExchangeFailure | None = None) -> Explained:
+    """Return the cause and the description for a member that shows `sign`, but does not respond at `address`.
+
+    `failure` is that of the latest TCP ping.
+    """
     where = format_address(address)
     if sign.rejection:
         return explain_rejection(sign.rejection)
     if sign.host != address[0]:
         return Explained(TroubleCause.ADVERTISE, wording.SENDS_FROM_ELSEWHERE.format(host=sign.host, where=where))
+    if _shows_other_listener(failure):  # The sign may come from that listener too.
+        return Explained(TroubleCause.UNREACHABLE, wording.OTHER_LISTENER.format(where=where), Symptom.OTHER_LISTENER)
     return Explained(TroubleCause.UNREACHABLE, wording.SENDS_ONLY.format(where=where))
 
 

@@ -118,8 +118,10 @@ def test_members_without_a_route_are_excused(has_control, cause):
             "ping",
             "unreachable",
             None,
-            "a firewall or a route blocks port 7980",
-            "a firewall or a route blocks port 7000",
+            "gossipd cannot tell whether another machine has taken the address 10.0.0.1, or a firewall or a route "
+            "blocks port 7980",
+            "gossipd cannot tell whether another machine has the same address, or a firewall or a route "
+            "blocks port 7000",
         ),
         (
             "ping",

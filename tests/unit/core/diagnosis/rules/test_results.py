@@ -185,7 +185,7 @@ def test_the_ping(observed, expected):
             SILENT | {"connections": broken(ExchangeFailure.remote_error("no"), 11)},
             f"something listens at {WHERE}, but does not respond as this member "
             "(UDP: no response; TCP: remote error: no)",
-            None,
+            Symptom.OTHER_LISTENER,
         ),
         (
             BLOCKED | {"connections": broken(TIMEOUT, 11), "relayed": acked(11)},
