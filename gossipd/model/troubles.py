@@ -28,6 +28,7 @@ class TroubleCause(StrEnum):
 
     ADDRESS = "address"
     ADVERTISE = "advertise"
+    ALERT = "alert"
     CHECK = "check"
     CLOCK = "clock"
     CRASH = "crash"
@@ -110,6 +111,7 @@ CAUSES: dict[str, CauseTraits] = {
     TroubleCause.ADVERTISE: CauseTraits(
         cuts_off=True, prevents_joining=True, common_reason="running, but not responding at their advertised addresses"
     ),
+    TroubleCause.ALERT: CauseTraits(is_harmless=True, is_shared=False, has_private_advice=True),
     TroubleCause.CHECK: CauseTraits(is_local_fault=True, concerns_service=True, has_private_advice=True),
     TroubleCause.CLOCK: CauseTraits(
         is_local_fault=True, common_reason="their clocks are wrong, so signed commands may be refused"

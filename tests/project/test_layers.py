@@ -68,7 +68,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "": (),
 }
 # Each layer may import those before it, and the modules that no layer owns.
-LAYERS_OF_CORE = ("wire", "swim", "serf", "diagnosis", "alerts", "node")
+LAYERS_OF_CORE = ("wire", "swim", "serf", "diagnosis", "alerts", "node", "alerting")
 
 # These packages get time, randomness and bytes as arguments, and may not import a module that could fetch them.
 WITHOUT_IO = ("model", "core", "re2")

@@ -12,9 +12,11 @@ import time
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from email import message_from_string
+from fnmatch import fnmatch
 
 import tomli_w
 
+from gossipd.core.alerting.survey import FIRST_CHECK_S
 from tests.support.disks import small_disk
 from tests.support.netns import Network
 from tests.support.processes import ROOT, Lab, wait_until, wait_until_all_alive
@@ -26,6 +28,11 @@ SERVICES = {"g1": {"web": 8080, "db": 5432}, "g2": {"web": 8080}}
 AFTER_S = 30  # The recipe's `after`.
 MAIL_S = 150.0
 ALL_TURNS_S = 30.0  # Every member has had its turn this long after the first.
+SENDMAIL = """#!/bin/sh
+cd "$(dirname "$0")" || exit
+if [ -e broken ] || [ -e "broken-$SERF_SELF_NAME" ]; then echo 'the relay is down' >&2; exit 75; fi
+cat >new$$ && mv new$$ $(date +%s%N).mail
+"""
 
 
 class Site(Network):
@@ -34,7 +41,7 @@ class Site(Network):
         lab.keep(self)
         self.lab, self.agents, self.listeners = lab, lab.agents, {}
         sendmail = lab.directory / "sendmail"
-        sendmail.write_text(f"#!/bin/sh\ncd {lab.directory} && cat >new$$ && mv new$$ $(date +%s%N).mail\n")
+        sendmail.write_text(SENDMAIL)
         sendmail.chmod(0o755)
         (handler,) = tomllib.loads((ROOT / "packaging/examples/alert-mail.toml").read_text())["handler"]
         handler |= {"run": f"PATH={lab.directory}:$PATH\n{handler['run']}"}
@@ -97,9 +104,12 @@ def power_cut(site: Site, names=("g1",)) -> None:
 
 
 def cut_cable(site: Site) -> None:
+    broken = site.lab.directory / "broken-g1"
+    broken.touch()
     site.unplug("g1")
     site.wait_for_mail(1)
     site.plug("g1")
+    broken.unlink()
 
 
 def full_disk(site: Site) -> None:
@@ -133,22 +143,84 @@ def shutdown(site: Site) -> None:
     site.agents["g1"].start()
 
 
+def growing_outage(site: Site) -> None:
+    for count, name in enumerate(SERVICES, 1):
+        site.listeners[name, 8080].close()
+        site.wait_for_mail(count)
+    site.listen("g2", 8080)
+    site.wait_for_mail(3)
+    site.listen("g1", 8080)
+
+
+def broken_mail(site: Site) -> None:
+    broken = site.lab.directory / "broken"
+    broken.touch()
+    site.listeners["g1", 5432].close()
+    time.sleep(AFTER_S + ALL_TURNS_S)
+    site.listen("g1", 5432)
+    site.restart(*NAMES)
+    time.sleep(ALL_TURNS_S)
+    code, output, *_ = site.agents["g1"].ctl("status")
+    assert code != 0 and "relay is down" in " ".join(output.split()), output
+    broken.unlink()
+
+
+def silence(site: Site) -> None:
+    assert site.agents["g4"].ctl("silence", "add", "--node", "g1", "--for", "100s", "--reason", "new disk")[0] == 0
+    site.agents["g1"].kill()
+    site.restart("g2", "g3")
+    time.sleep(AFTER_S + ALL_TURNS_S)
+    assert not site.mails()
+    site.wait_for_mail(1)
+    site.agents["g1"].start()
+
+
+def planned_work(site: Site) -> None:
+    for start_s in (5, 5, 5, 5, 5, 2 * AFTER_S):
+        site.listeners["g2", 8080].close()
+        time.sleep(2)
+        site.stop("g2", signal.SIGINT)
+        time.sleep(3)
+        site.agents["g2"].start()
+        time.sleep(start_s)
+        site.listen("g2", 8080)
+        time.sleep(8)
+    assert site.agents["g2"].ctl("drain")[0] == 0
+    site.agents["g2"].kill()
+    time.sleep(AFTER_S)
+
+
+DB_LOST = ["Trouble: db is unavailable; g1: *", "All clear: db is available; *g1*"]
 INCIDENTS = {
-    # name: what happens, and the members in the subject of both mails
-    "deploy and rolling restart": (deploy_and_rolling_restart, ""),
-    "power cut": (power_cut, "g1"),
-    "rack": (lambda site: power_cut(site, NAMES[:3]), "g1, g2, g3"),
-    "cut cable": (cut_cable, "g1"),
-    "full disk": (full_disk, "g1"),
-    "crash loop": (crash_loop, "g1"),
-    "service crash loop": (service_crash_loop, "g2"),
-    "shutdown": (shutdown, "g1"),
+    # name: what happens, and patterns for the subjects of its mails
+    "deploy and rolling restart": (deploy_and_rolling_restart, []),
+    "planned work": (planned_work, []),
+    "power cut": (power_cut, DB_LOST),
+    "rack": (
+        lambda site: power_cut(site, NAMES[:3]),
+        ["Trouble: db, web are unavailable; g1, g2, g3: *", "All clear: db, web are available; g1, g2, g3 are back *"],
+    ),
+    "all but one": (
+        lambda site: power_cut(site, NAMES[:4]),
+        ["Trouble: db, web may be unavailable; g5 has lost contact with g1, *", "All clear: db, web are available; *"],
+    ),
+    "cut cable": (cut_cable, DB_LOST),
+    "full disk": (full_disk, ["Trouble: g1: *", "All clear: g1 has recovered *"]),
+    "crash loop": (crash_loop, ["Trouble: *g1: *", "All clear: *g1 *"]),
+    "service crash loop": (service_crash_loop, ["Trouble: g2: *keeps happening", "All clear: web is up on g2 *"]),
+    "shutdown": (shutdown, DB_LOST),
+    "growing outage": (
+        growing_outage,
+        ["Trouble: g1: *", "Trouble: web is unavailable; *", "All clear: * g2; still open: g1: *", "All clear: * g1 *"],
+    ),
+    "broken mail": (broken_mail, ["Trouble (late, already over): db is unavailable; *", DB_LOST[1]]),
+    "silence": (silence, DB_LOST),
 }
 
 
 def run_incident(name: str) -> list[str]:
     """Cause and repair an incident in a new cluster, verify the subjects of its mails, and return the mails."""
-    happen, members = INCIDENTS[name]
+    happen, expected = INCIDENTS[name]
     with Lab() as lab:
         with starting:
             site = Site(lab)
@@ -156,11 +228,12 @@ def run_incident(name: str) -> list[str]:
                 agent.start()
         wait_until_all_alive(*site.agents.values())
         assert site.agents["g1"].ctl("status", "--wait", "20s")[0] == 0
+        time.sleep(2 * FIRST_CHECK_S)
         happen(site)
-        expected = [["Trouble", members], ["All clear", members]] if members else []
         site.wait_for_mail(len(expected))
         mails = site.mails()
-        assert [message_from_string(mail)["Subject"].split(": ")[:2] for mail in mails] == expected, "\n".join(mails)
+        subjects = [message_from_string(mail)["Subject"] for mail in mails]
+        assert len(subjects) == len(expected) and all(map(fnmatch, subjects, expected)), "\n".join(mails)
         assert not any("internal error" in agent.log_text() for agent in site.agents.values()), lab.logs()
         return mails
 

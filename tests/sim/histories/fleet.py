@@ -26,6 +26,8 @@ LOOKUP_S = 30.0  # The interval at which the daemon resolves its seeds.
 class Fleet:
     """Each public method other than `apply` is a step. Machines have all earlier machines as their seeds."""
 
+    _handler_tags: tuple[tuple[str, str], ...] = ()
+
     def __init__(self, world: World) -> None:
         self._world = world
         self._model = Model()
@@ -107,7 +109,8 @@ class Fleet:
         self._model.machines[name] = machine
         self._model.forgotten.pop(name, None)
         self._processes.pop(name, None)
-        world.restart(name, snapshot=world.hosts[name].disk, tags=dict(machine.tags), managed_tags=service_tag(machine))
+        managed = service_tag(machine) | dict(self._handler_tags)
+        world.restart(name, snapshot=world.hosts[name].disk, tags=dict(machine.tags), managed_tags=managed)
         self._processes[name] = Process(world, world.hosts[name], machine.seeds, files)
 
     def _await_exit(self, name: str) -> None:
@@ -304,13 +307,16 @@ class Fleet:
             world.run_until(max(world.now, self._next_tick))
             self._next_tick = world.now + SAVE_S
             for machine in self._model.running():
-                self._processes[machine.name].save_if_due()
-                self._processes[machine.name].render()
+                self._tick(machine)
             if world.now >= self._next_lookup:
                 self._next_lookup = world.now + LOOKUP_S
                 self._resolve_seeds()
             self.promises.check_continuously()
         world.run_until(end)
+
+    def _tick(self, machine: Machine) -> None:
+        self._processes[machine.name].save_if_due()
+        self._processes[machine.name].render()
 
     def skip(self, hours: str | float) -> None:
         """Let hours pass. All processes are frozen meanwhile, because simulating their probes would take too long."""

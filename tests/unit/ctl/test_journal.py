@@ -76,6 +76,7 @@ def test_an_event_is_shown_with_all_its_members_and_its_reason_if_it_has_one():
         "event": "member-join",
         "names": ["ann"],
         "reason": None,
+        "services": [],
     }
     failed = {"event": "member-failed", "member": ["ann", "bea"], "reason": "a\nb"}
     assert change_line(MORNING, failed) == "Nov 14 09:08:07  member-failed  ann, bea  a\\x0ab\n"

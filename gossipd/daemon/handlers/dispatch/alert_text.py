@@ -1,108 +1,201 @@
-"""Words an alert and its all-clear, as text for people and as the ALERT object of docs/json.md."""
+"""Words the runs of a `trouble` handler, as text for people and as the ALERT object of docs/json.md."""
 
 from __future__ import annotations
 
 import json
 import textwrap
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
-from typing import NamedTuple
+from collections.abc import Iterable, Iterator, Sequence
+from time import localtime, strftime
 
+from gossipd.core.alerting.recovery import Ending, Outcome
+from gossipd.core.alerting.reports import Described, Report, State, with_observer
 from gossipd.core.alerts.ledger import Alert, Reported
 from gossipd.core.events import TroubleEvent
-from gossipd.core.serf.tags import decode_tags
-from gossipd.daemon.engine import Engine
-from gossipd.model.advice import advice_text
-from gossipd.model.trouble_groups import TroubleGroup, group_troubles
-from gossipd.model.troubles import NAMES_SHOWN, Trouble, details_advice, first_few
+from gossipd.model.troubles import NAMES_SHOWN, TroubleCause, first_few, traits_of
 from gossipd.text import format_duration, printable, rfc3339
 
-BEGUN, OVER = "begun", "over"
 SUMMARY_MAX = 200  # The characters of a summary, which must fit the subject of a mail.
 TEXT_MAX = 30_000  # The characters of a text. The kernel rejects a variable of more than 128 KiB.
 NAMES_WIDTH = 100  # A long list of names is broken into lines of this length.
+LATE_S = 20.0  # An alert that is sent this long after it was due says so.
 _INDENT = "    "
 
 
-class _Member(NamedTuple):
-    name: str
-    status: str
-    since: float
-    tags: Mapping[str, str]
+def trouble_event(report: Report, cluster: str, wall_time: float) -> TroubleEvent:
+    """Return the event for an alert, a reminder or an all-clear."""
+    if report.state is State.OVER:
+        summary, lines = _all_clear(report, wall_time)
+    else:
+        summary, lines = _alert(report, wall_time)
+    lines.append(f"As seen from {report.alert.sender}. For the present state, run: gossipctl status")
+    return _event(report, cluster, summary, lines, is_test=False)
 
 
-def without_secrets(trouble: Trouble, node: str) -> Trouble:
-    """Return a trouble in the form in which it may leave this machine, whose name is `node`."""
-    if not trouble.public_reason:
-        return trouble
-    advice = details_advice(node)
-    return replace(trouble, reason=trouble.public_reason, plural_reason="", advice_parts=advice, advice_member=node)
-
-
-def describe_troubles(engine: Engine, troubles: Sequence[Trouble]) -> tuple[tuple[Reported, ...], list[list[str]]]:
-    """Group troubles as `gossipctl status` does. Return the groups, and the further lines for each of them."""
-    members = [_Member(one.name, one.status, one.since, decode_tags(one.meta)) for one in engine.node.members()]
-    complete = [replace(one, plural_reason=one.plural_reason or one.reason) for one in troubles]
-    groups = group_troubles(complete, members, engine.clock())
-    reported = []
-    for group in groups:
-        services = sorted({name for trouble in (*group.troubles, *group.outages) for name in trouble.services})
-        reported.append(Reported(group.cause, group.members, services, int(engine.wall(group.since)), group.reason))
-    return tuple(reported), [_details(group) for group in groups]
-
-
-def _details(group: TroubleGroup[Trouble]) -> list[str]:
-    lines = [tag.describe(len(group.members)) for tag in group.shared_tags]
-    lines += [*group.own_reasons(), group.describe_outages(), *map(advice_text, group.advice)]
-    return [printable(line) for line in lines if line]
-
-
-def trouble_event(engine: Engine, alert: Alert, details: list[list[str]] | None) -> TroubleEvent:
-    """Return the event for an alert with the `details` of its groups or, if they are None, for its all-clear."""
-    state = OVER if details is None else BEGUN
-    described = list(zip(alert.groups, details or [[]] * len(alert.groups), strict=True))
-    cluster = engine.node.config.swim.cluster
-    summary = f"[{cluster}] " if cluster else ""
-    summary += f"{'All clear' if state == OVER else 'Trouble'}: {_title(alert.groups[0])}"
-    if len(alert.groups) > 1:
-        summary += f" (and {len(alert.groups) - 1} more)"
-    summary = _cut(printable(summary), SUMMARY_MAX, "...")
-
-    lines = ["These troubles are over:", ""] if state == OVER else []
-    for group, more in described:
-        lines.append(f"{_title(group)} (began {format_duration(engine.wall(engine.clock()) - group.since)} ago)")
-        if len(group.members) > NAMES_SHOWN:
-            names = printable(", ".join(group.members))
-            more = [*textwrap.wrap(names, NAMES_WIDTH, break_long_words=False, break_on_hyphens=False), *more]
-        lines += [*(_INDENT + line for line in more), ""]
-    lines.append(f"As seen from {alert.sender}. For the present state, run: gossipctl status")
-    text = _cut("\n".join(map(printable, lines)), TEXT_MAX, "...\nTo see everything, run: gossipctl status --all")
-
-    groups = [
-        {
-            "cause": group.cause,
-            "members": group.members,
-            "services": group.services,
-            "since": rfc3339(group.since),
-            "reason": group.reason,
-            "details": more,
-        }
-        for group, more in described
+def trial_events(id: str, node: str, cluster: str, wall_time: float) -> list[TroubleEvent]:
+    """Return a test alert and its all-clear."""
+    group = Reported(TroubleCause.ALERT, [node], [], int(wall_time), "this is only a test")
+    alert = Alert(id, node, frozenset(), (group,))
+    lines = [f"This is only a test. It was requested on {node} at {_clock(wall_time)}, with: gossipctl alert test"]
+    return [
+        _event(Report(state, alert, [Described(group, [])]), cluster, f"Test: {what} from {node}", lines, is_test=True)
+        for state, what in ((State.BEGUN, "an alert"), (State.OVER, "an all-clear"))
     ]
+
+
+def _alert(report: Report, wall_time: float) -> tuple[str, list[str]]:
+    """Return the summary and the lines of an alert or a reminder."""
+    alert = report.alert
+    is_late = report.state is State.BEGUN and wall_time >= alert.reported_at + LATE_S
+    label = "Trouble" if report.state is State.BEGUN else "Reminder"
+    lines = []
+    if is_late:
+        label += " (late, already over)" if report.is_over else " (late)"
+        lines.append(f"This alert is late. It was due at {_clock(alert.reported_at)}, but could not be delivered.")
+        if report.is_over:
+            lines += [f"The trouble ended at {_clock(alert.ended_at or wall_time)}.", ""]
+        else:
+            lines += ["There is no all-clear yet.", ""]
+    for group, details in report.groups:
+        began = f"began {_clock(group.since)}, {format_duration(wall_time - group.since)} ago"
+        lines += _section(_title(group, alert.sender), [began, *_all_names(group), *details])
+    if not report.is_over:
+        if is_late or report.state is State.REMINDER:
+            lines += _section("Since then:", _outcomes(report.endings, alert.sender))
+        up = (f"{service} on {first_few(names)}" for service, names in report.available.items())
+        lines += _section("Up at the moment:", up)
+        if report.quiet_s:
+            lines += [f"The all-clear will wait for at least {format_duration(report.quiet_s)} without a failure.", ""]
+    lines += _section("Also open:", (_headline([group], alert.sender) for group in report.others))
+    groups = [one.group for one in report.groups]
+    if is_late and not report.is_over:  # What still lasts goes into the subject.
+        groups = [group for group in groups if all(group != ending.group for ending in report.endings)] or groups
+    return f"{label}: {_headline(groups, alert.sender)}", lines
+
+
+def _all_clear(report: Report, wall_time: float) -> tuple[str, list[str]]:
+    """Return the summary and the lines of an all-clear."""
+    alert = report.alert
+    began = min(group.since for group in alert.groups)
+    ended = alert.ended_at or wall_time
+    duration = format_duration(ended - began)
+    outcomes = _outcomes(report.endings, alert.sender)
+    summary = "; ".join(outcomes[:2]) + _more(len(outcomes) - 2)
+    if report.others:
+        summary = f"{_cut(summary, SUMMARY_MAX // 2, '...')}; still open: {_headline(report.others, alert.sender)}"
+    else:
+        summary += f" (after {duration})"
+    lines = [*outcomes, *(_INDENT + line for ending in report.endings for line in _all_names(ending.group)), ""]
+    lines += [f"The trouble lasted {duration}, from {_clock(began)} to {_clock(ended)}.", ""]
+    lines += _section("Still open:", (_headline([group], alert.sender) for group in report.others))
+    return f"All clear: {summary}", lines
+
+
+def _headline(groups: Sequence[Reported], sender: str) -> str:
+    """Return what clients lose, followed by the most important group."""
+    down = {name for group in groups if group.cause != TroubleCause.ISOLATED for name in group.services_down}
+    doubtful = {name for group in groups for name in group.services_down} - down
+    losses = [
+        *_sentence(sorted(down), "is unavailable", "are unavailable"),
+        *_sentence(sorted(doubtful), "may be unavailable", "may be unavailable"),
+    ]
+    first = min(groups, key=lambda group: not group.services_down)
+    return "; ".join([*losses, _title(first, sender)]) + _more(len(groups) - 1)
+
+
+def _outcomes(endings: Sequence[Ending], sender: str) -> list[str]:
+    """Return sentences that say how troubles have ended, with those about outages first."""
+    back, removed = _by_outcome({name: how for ending in endings for name, how in ending.services.items()})
+    sentences = [
+        *_sentence(back, "is available", "are available"),
+        *_sentence(removed, "has been removed", "have been removed"),
+    ]
+    for ending in endings:
+        sentences += _member_outcomes(ending, sender)
+    return [*dict.fromkeys(sentences)]
+
+
+def _member_outcomes(ending: Ending, sender: str) -> Iterator[str]:
+    group = ending.group
+    traits = traits_of(group.cause)
+    back, removed = _by_outcome(ending.members)
+    if traits.concerns_service and not traits.is_local_fault:
+        for names, state in (back, "up on"), (removed, "no longer on"):
+            place = f"{state} {first_few(names)}"
+            yield from _sentence(group.services if names else [], f"is {place}", f"are {place}")
+        return
+    if back and _is_lost_contact(group, sender):
+        yield f"{sender} is in contact with {first_few(back)} again"
+    elif traits.may_be_gone:
+        yield from _sentence(back, "is back", "are back")
+    else:
+        was = f"recovered (was: {with_observer(group.reason, sender)})"
+        yield from _sentence(back, f"has {was}", f"have {was}")
+    yield from _sentence(removed, "is no longer in the cluster", "are no longer in the cluster")
+
+
+def _by_outcome(outcomes: dict[str, Outcome]) -> tuple[list[str], list[str]]:
+    back = [name for name, how in outcomes.items() if how is Outcome.RECOVERED]
+    return back, [name for name, how in outcomes.items() if how is Outcome.REMOVED]
+
+
+def _event(report: Report, cluster: str, summary: str, lines: list[str], *, is_test: bool) -> TroubleEvent:
+    summary = _cut(printable(f"[{cluster}] {summary}" if cluster else summary), SUMMARY_MAX, "...")
+    text = _cut("\n".join(map(printable, lines)), TEXT_MAX, "...\nTo see everything, run: gossipctl status --all")
     document = {
-        "id": alert.id,
-        "state": state,
+        "id": report.alert.id,
+        "state": report.state.value,
         "cluster": cluster,
-        "node": alert.sender,
+        "node": report.alert.sender,
         "summary": summary,
         "text": text,
-        "groups": groups,
+        "groups": [_group_document(*one) for one in report.groups],
+        "open": [_group_document(group, []) for group in report.others],
+        "ended": rfc3339(report.alert.ended_at) if report.is_over and report.alert.ended_at else None,
+        "test": is_test,
     }
-    return TroubleEvent(state, summary, text, json.dumps(document).encode())
+    return TroubleEvent(report.state.value, summary, text, json.dumps(document).encode())
 
 
-def _title(group: Reported) -> str:
-    return f"{first_few(group.members)}: {group.reason}"
+def _group_document(group: Reported, details: list[str]) -> dict[str, object]:
+    return {
+        "cause": group.cause,
+        "members": group.members,
+        "services": group.services,
+        "since": rfc3339(group.since),
+        "reason": group.reason,
+        "details": [*map(printable, details)],
+    }
+
+
+def _is_lost_contact(group: Reported, sender: str) -> bool:
+    return group.cause == TroubleCause.ISOLATED and sender not in group.members
+
+
+def _title(group: Reported, sender: str) -> str:
+    return group.reason if _is_lost_contact(group, sender) else f"{first_few(group.members)}: {group.reason}"
+
+
+def _all_names(group: Reported) -> list[str]:
+    names = printable(", ".join(group.members)) if len(group.members) > NAMES_SHOWN else ""
+    return textwrap.wrap(names, NAMES_WIDTH, break_long_words=False, break_on_hyphens=False)
+
+
+def _section(heading: str, lines: Iterable[str]) -> list[str]:
+    indented = [_INDENT + line for line in lines]
+    return [heading, *indented, ""] if indented else []
+
+
+def _sentence(names: Sequence[str], singular: str, plural: str) -> list[str]:
+    """Return one sentence about the names, or none if there are none."""
+    return [f"{first_few(names)} {singular if len(names) == 1 else plural}"] if names else []
+
+
+def _more(count: int) -> str:
+    return f" (and {count} more)" if count > 0 else ""
+
+
+def _clock(wall_time: float) -> str:
+    return strftime("%Y-%m-%d %H:%M:%S %Z", localtime(wall_time))
 
 
 def _cut(text: str, length_max: int, mark: str) -> str:

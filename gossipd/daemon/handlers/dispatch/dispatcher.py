@@ -23,7 +23,7 @@ from gossipd.core.commands import Report, Respond, ScriptResult
 from gossipd.core.event_filters import ANY, QUERY
 from gossipd.core.events import MEMBER_FAILED, MEMBER_LEAVE, MEMBER_REAP, MEMBERS, Event, MemberEvent, QueryEvent
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.dispatch.alerter import Alerter, AlertSources, trouble_handlers
+from gossipd.daemon.handlers.dispatch.alerter import Alerters, AlertSources
 from gossipd.daemon.handlers.dispatch.executor import Executor, SaveSnapshot
 from gossipd.daemon.handlers.dispatch.file_watcher import FileWatcher
 from gossipd.daemon.handlers.dispatch.reconciler import Reconciler
@@ -98,8 +98,7 @@ class Dispatcher:
         self._held_output_bytes = 0  # The long outputs that wait for other scripts of their queries have this size.
         self._reconcilers: dict[Handler, Reconciler] = {}
         self._file_watchers: list[FileWatcher] = []
-        self._alert_sources = alert_sources
-        self._alerters: dict[str, Alerter] = {}
+        self.alerters = Alerters(engine, self._executor, alert_sources, tasks)
         self._standby = Standby(engine, readiness, tasks, self._run_once_handlers)
         self._drop_warnings = Throttle()
         self._unsafe_name_warnings = Throttle()
@@ -123,7 +122,7 @@ class Dispatcher:
         self._executor.validate(handlers)
         self._standby.set_names([handler.once for handler in handlers if handler.once])
         self._update_reconcilers()
-        self._update_alerters()
+        self.alerters.replace(() if self._closing.is_set() else handlers)
 
     async def confirm_handlers(self, *, has_checks: bool = False) -> None:
         """Tell the launcher to keep the current handlers and check commands even if the settings files become invalid.
@@ -155,17 +154,6 @@ class Dispatcher:
                 )
                 self._reconcilers[handler] = reconciler
                 self._tasks.start(reconciler.run)
-
-    def _update_alerters(self) -> None:
-        """Keep an alerter for each `trouble` handler. One with `once` survives an edit of its script."""
-        wanted = {} if self._closing.is_set() else trouble_handlers(self._handlers)
-        for key in self._alerters.keys() - wanted.keys():
-            self._alerters.pop(key).stop()
-        for key, handler in wanted.items():
-            if key not in self._alerters:
-                self._alerters[key] = Alerter(self._engine, key, handler, self._executor, self._alert_sources)
-                self._tasks.start_loop(self._alerters[key].run)
-            self._alerters[key].handler = handler
 
     def run_members_handlers(self) -> None:
         """Request a run of every `members` handler, because the members or a template may have changed."""
@@ -428,7 +416,7 @@ class Dispatcher:
         self._standby.stop()
         self._closing.set()
         self._update_reconcilers()
-        self._update_alerters()
+        self.alerters.replace(())
         self._executor.stop()
         self._tasks.cancel_scope.deadline = trio.current_time() + STOP_GRACE_S
         await self._closed.wait()

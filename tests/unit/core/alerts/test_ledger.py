@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import zlib
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -10,7 +12,7 @@ import pytest
 from gossipd.core.alerts import exchange
 from gossipd.core.alerts import ledger as limits
 from gossipd.core.alerts.ledger import Alert, Ledger, Reported
-from gossipd.core.alerts.sightings import subject
+from gossipd.core.alerts.subjects import subject
 from gossipd.core.wire.messages import Ping
 from gossipd.errors import WireError
 from tests.unit.core.diagnosis.rig import Rig
@@ -100,3 +102,26 @@ def test_the_record_of_an_earlier_version_loses_the_output_of_commands(cause, st
     ledger = Ledger()
     ledger.merge(record(stored))
     assert ledger.encode() == record(kept)
+
+
+def test_an_earlier_version_takes_an_unsent_alert_for_neither_sent_nor_closed():
+    ledger = Ledger()
+    ledger.add(replace(alert("x", "a"), is_sent=False, reported_at=7))
+    (record,) = json.loads(ledger.encode())
+    del record["unsent"]
+    assert record["id"] != "x" and record["subjects"] == record["groups"] == []
+    copy = copy_of(ledger)
+    copy.merge(json.dumps([record]).encode())
+    assert copy.alerts == ledger.alerts and len(copy.unsent()) == 1
+
+
+def test_a_duplicate_is_withdrawn_unless_it_turns_out_to_have_been_sent():
+    ledger = Ledger()
+    for one in alert("w", "a", "b"), alert("x", "a"), alert("y", "a", "c"):
+        ledger.add(replace(one, is_sent=False))
+    ledger.withdraw_duplicates()
+    assert [one.id for one in ledger.unsent()] == ["w", "y"]
+    withdrawn = ledger.encode()
+    ledger.merge(STORED)
+    ledger.merge(withdrawn)
+    assert ledger.alerts["x"].is_sent and ledger.alerts["x"].subjects

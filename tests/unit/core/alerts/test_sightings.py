@@ -4,7 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.alerts.sightings import AGREEMENT_S, PAUSE_MAX_S, QUIET_S, Sightings, subject
+from gossipd.core.alerts.sightings import (
+    AGREEMENT_S,
+    PAUSE_MAX_S,
+    QUIET_S,
+    RELAPSE_QUIET_S,
+    UNSTEADY_QUIET_MAX_S,
+    Sightings,
+)
+from gossipd.core.alerts.subjects import subject, topics_of
 from gossipd.model.troubles import Trouble, TroubleCause
 
 
@@ -12,14 +20,18 @@ def trouble(cause, *members):
     return Trouble(TroubleCause(cause), members, 0.0, cause, services=("web",))
 
 
+def observe(sightings, troubles, now):
+    sightings.observe({topic: one for one in troubles for topic in topics_of(one, ())}, lambda *_: False, now)
+
+
 def timeline(*spans):
     """Return the times of the alerts and, negated, of the all-clears. A span is (start, end, cause, member)."""
     sightings, reported, times = Sightings(), set(), []
-    for now in range(900):
-        sightings.observe([trouble(*what) for start, end, *what in spans if start <= now < end], (), now)
+    for now in range(3000):
+        observe(sightings, [trouble(*what) for start, end, *what in spans if start <= now < end], now)
         sightings.set_reported(set(reported), now)
         if due := sightings.due(30, now):
-            reported.update(due)
+            reported.update(seen.topic.subject for seen in due)
             times.append(now)
         elif reported and all(sightings.is_over(key, now) for key in reported):
             reported = set()
@@ -32,8 +44,13 @@ def timeline(*spans):
     [
         ([(0, 30, "down", "a")], []),
         ([(0, 31, "down", "a")], [30, -31 - QUIET_S]),
-        ([(0, 90, "down", "a"), (20, 99, "crash", "b")], [50, -109]),
-        ([(0, 90, "down", "a"), (20, 33, "service", "b")], [33, -100]),
+        ([(0, 90, "down", "a"), (20, 99, "crash", "b")], [30, -109]),
+        ([(0, 90, "down", "a"), (20, 33, "service", "b")], [30, -100]),
+        ([(0, 20, "service", "a"), (20, 90, "down", "a")], [30, -100]),
+        ([(n, n + 50, "service", "a") for n in (0, 100, 300, 600)], [30, -60, 130, -650 - 1.5 * 250]),
+        ([(n, n + 50, "service", "a") for n in (0, 100)], [30, -60, 130, -150 - RELAPSE_QUIET_S]),
+        ([(0, 50, "down", "a"), (100, 900, "down", "a")], [30, -60, 130, -910]),
+        ([(0, 2, "down", "a"), (9, 11, "down", "a"), (300, 350, "down", "a")], [330, -350 - UNSTEADY_QUIET_MAX_S]),
         ([(0, 50, "down", "a"), (55, 200, "missing", "a")], [30, -210]),
         ([(0, 50, "loss", "a"), (50, 200, "down", "a")], [30, 80, -210]),
         ([(0, 50, "service", "a"), (50, 200, "outage", "a")], [30, 80, -210]),
@@ -54,14 +71,7 @@ def test_a_trouble_that_keeps_coming_back_is_one_alert(count, period_s, times):
 
 def test_a_node_gets_time_to_agree_with_the_all_clear_of_another():
     sightings = Sightings()
-    sightings.observe([trouble("loss", "a")], (), 0)
+    observe(sightings, [trouble("loss", "a")], 0)
     sightings.set_reported({subject("a")}, 0)
     sightings.set_reported(set(), 100)
     assert not sightings.due(1, 100 + AGREEMENT_S) and sightings.due(1, 101 + AGREEMENT_S)
-
-
-def test_the_reason_says_that_a_trouble_keeps_coming_back():
-    sightings = Sightings()
-    for now in range(9):
-        sightings.observe([] if now % 2 else [trouble("crash", "a")], (), now)
-    assert [one.reason for one in sightings.troubles_of(sightings.due(5, 8))] == ["crash; this keeps happening"]

@@ -53,8 +53,20 @@ def test_past_events_as_json_stop_at_the_count(ctl, machine):
     code, out, _ = ctl("events", "--since=2h", "--json", "--count=2")
     assert code == 0
     assert list(map(json.loads, out.splitlines())) == [
-        {"time": "2023-11-14T22:13:20.000Z", "event": "member-failed", "names": ["ann"], "reason": "silent"},
-        {"time": "2023-11-14T22:13:21.000Z", "event": "member-join", "names": ["bea", "cy"], "reason": None},
+        {
+            "time": "2023-11-14T22:13:20.000Z",
+            "event": "member-failed",
+            "names": ["ann"],
+            "reason": "silent",
+            "services": [],
+        },
+        {
+            "time": "2023-11-14T22:13:21.000Z",
+            "event": "member-join",
+            "names": ["bea", "cy"],
+            "reason": None,
+            "services": [],
+        },
     ]
 
 

@@ -68,7 +68,7 @@ def test_the_line_of_an_event_says_what_happened_to_services(shown, kind, before
 def test_json_only_gains_a_key(shown):
     record = json.loads(shown("member-update", [member("ann", UP, DOWN)], "--json"))
     assert record.pop("services") == [{"name": "web", "member": "ann", "state": "down", "reason": "refused"}]
-    assert record == json.loads(shown("member-update", [member("ann", UP, UP)], "--json"))
+    assert record | {"services": []} == json.loads(shown("member-update", [member("ann", UP, UP)], "--json"))
 
 
 def test_a_summary_line_says_whose_service_changed(shown):

@@ -10,6 +10,9 @@ from itertools import pairwise
 import pytest
 import trio
 
+from gossipd.core.alerting.alerter import RETRY_MAX_S, RETRY_MIN_S
+from gossipd.core.alerting.keepers import KEEPERS
+from gossipd.core.alerting.survey import STARTUP_S
 from gossipd.core.commands import SetTags
 from gossipd.core.serf.config import SerfConfig
 from gossipd.daemon.handlers.dispatch import alert_record, alert_text, alerter
@@ -98,7 +101,7 @@ async def sender_of(cluster, alert):
 
 @in_virtual_time
 async def test_another_member_sends_for_the_first_and_a_third_sends_the_all_clear_if_the_sender_dies():
-    async with machines(alert_record.KEEPERS + 2) as cluster:
+    async with machines(KEEPERS + 2) as cluster:
         cluster[0].engine.faults.report("disk", FULL)
         first = await sender_of(cluster, "begun n1")
         assert first is not cluster[0]
@@ -118,14 +121,14 @@ async def test_the_next_member_sends_if_the_script_fails_but_not_if_it_is_slow(s
         assert await sent(cluster, 120) == [f"{name} begun n3 n4" for name in senders]
 
 
-@pytest.mark.parametrize(("count", "wait_s"), [(2, 0), (3, alerter.DEFER_MAX_S)])
+@pytest.mark.parametrize(("count", "lost"), [(2, "n2"), (3, "n2 n3"), (5, "n2 n3 n4 n5")])
 @in_virtual_time
-async def test_a_member_that_is_left_alone_by_several_others_gives_them_time_to_send(count, wait_s):
+async def test_a_member_that_is_left_alone_names_the_others_without_delay(count, lost):
     async with machines(count) as cluster:
         for machine in cluster[1:]:
             machine.kill()
-        assert await sent(cluster, wait_s + 30) == []
-        assert len(await sent(cluster)) == 1
+        assert await sent(cluster, 30) == []
+        assert await sent(cluster, 20) == [f"n1 begun {lost}"]
 
 
 @in_virtual_time
@@ -143,10 +146,10 @@ async def test_a_failed_run_is_repeated_with_growing_pauses_and_its_texts_are_li
     async with machines(1) as (machine,):
         machine.launcher.scripts["mail"] = Script(status=1)
         machine.engine.faults.report("disk", replace(FULL, reason="x\n" * 20_000))
-        await trio.sleep(2000)
+        await trio.sleep(400)
         runs = machine.runs()
         pauses = [later.start - earlier.end for earlier, later in pairwise(runs)]
-        assert pauses == pytest.approx([alerter.RETRY_MIN_S, 60, 120, 240, 480, alerter.RETRY_MAX_S], abs=2)
+        assert pauses == pytest.approx([RETRY_MIN_S, 60, RETRY_MAX_S, RETRY_MAX_S], abs=2)
         summary, text = (runs[0].variables[name] for name in (b"GOSSIPD_REASON", b"GOSSIPD_TEXT"))
         assert (len(summary), len(text)) == (alert_text.SUMMARY_MAX, alert_text.TEXT_MAX) and b"\n" not in summary
 
@@ -155,6 +158,7 @@ async def test_a_failed_run_is_repeated_with_growing_pauses_and_its_texts_are_li
 @in_virtual_time
 async def test_the_failure_of_a_member_does_not_end_its_other_troubles(cause):
     async with machines(4) as cluster:
+        await trio.sleep(STARTUP_S)
         if cause == "disk":
             cluster[3].engine.faults.report("disk", FULL)
         else:
@@ -169,13 +173,19 @@ async def test_the_failure_of_a_member_does_not_end_its_other_troubles(cause):
 async def test_a_long_outage_of_the_mail_leaves_one_alert_and_a_failing_sender_hands_its_all_clear_over():
     async with machines(3) as cluster:
         for machine in cluster:
-            machine.launcher.scripts["mail"] = Script(status=75)
+            machine.launcher.scripts["mail"] = Script(status=75, output=b"x" * 999 + b" no relay\n")
         cluster[2].engine.faults.report("disk", FULL)
         await sent(cluster, 400)
-        assert [trouble.cause for trouble in cluster[1].engine.faults.troubles()] == ["handler"]
+        (trouble,) = cluster[1].engine.faults.troubles()
+        error = " no relay".rjust(alerter.ERROR_CHARACTERS_MAX, "x")
+        assert trouble.cause == "handler" and f"status 75: {error};" in trouble.advice
         for machine in cluster:
             machine.launcher.scripts["mail"] = Script(duration_s=8)
-        assert await sent(cluster, 200) == ["n1 begun n3"] and not cluster[1].engine.faults.troubles()
+        cluster[0].dispatcher.replace([MAIL])
+        assert await sent(cluster, 200) == ["n1 begun n3"]
+        assert [trouble.cause for trouble in cluster[1].engine.faults.troubles()] == ["alert"]
+        await cluster[1].dispatcher.alerters.test()
+        assert await sent(cluster, 0) == ["n2 begun n2", "n2 over n2"] and not cluster[1].engine.faults.troubles()
         cluster[0].launcher.scripts["mail"] = Script(status=75)
         cluster[2].engine.faults.clear("disk")
         assert [line[3:] for line in await sent(cluster[1:], 120)] == ["over n3"]
@@ -184,6 +194,6 @@ async def test_a_long_outage_of_the_mail_leaves_one_alert_and_a_failing_sender_h
 @in_virtual_time
 async def test_an_alert_about_a_crash_loop_does_not_hide_that_of_its_sender():
     async with machines(3) as cluster:
-        for index, expected in ((2, "n1 begun n3"), (0, "n2 begun n1 n3")):
+        for index, expected in ((2, "n1 begun n3"), (0, "n2 begun n1")):
             cluster[index].engine.faults.report("loop", CRASH_LOOP)
             assert await sent(cluster) == [expected]

@@ -1,0 +1,223 @@
+"""The state machine that decides when a `trouble` handler runs, and for what.
+
+An alert that is due is first recorded in the ledger, and is then retried until a run succeeds on any candidate.
+
+With `once`, every candidate watches for itself, and they take turns in the order of their names. One that is in trouble
+goes after the others. A candidate marks itself as busy for its turn, and asks the keepers first. So it does not matter
+why the candidates before it have sent nothing.
+
+    phase      waits for                                     next phase
+    IDLE       work, and this node's turn                    ASKING
+    ASKING     the ledgers of the keepers                    TESTING, or IDLE if another member does the work
+    TESTING    tests of the members, as for `status`         RUNNING, or SHARING if there is nothing to send
+    RUNNING    the script                                    SHARING
+    SHARING    the keepers to have the result                IDLE
+
+Members may see different troubles, so only the sender of an alert finds that it is over, as long as it can.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from enum import Enum, auto
+from math import inf
+
+from gossipd.core.alerting.keepers import KEEPERS, Keepers
+from gossipd.core.alerting.outbox import Outbox
+from gossipd.core.alerting.reports import Report, State
+from gossipd.core.alerting.survey import Survey
+from gossipd.core.alerts.ledger import Ledger
+from gossipd.core.alerts.subjects import subject
+from gossipd.core.commands import CheckPaths
+from gossipd.core.diagnosis.diagnosis import UNUSUAL_MAX
+from gossipd.core.effects import Effect
+from gossipd.core.node import Node
+from gossipd.core.swim.table import SUSPECT
+from gossipd.model.troubles import Trouble, traits_of
+
+POLL_S = 1.0  # The troubles are read this often while they or the members change.
+IDLE_POLL_S = 5.0
+TURN_S = 3.0  # The time between the turns of two candidates.
+SUSPICION_WAIT_S = 30.0  # Until its first trouble is this old, an alert waits for members whose failure is in doubt.
+UNANSWERED_WAIT_S = 15.0  # A candidate that gets no reply from the keepers tries for this long, and then sends.
+DEFER_MAX_S = 300.0  # If another one is busy, or if the fault is evidently its own, it waits for this long instead.
+RECORD_S = 15.0  # One that is kept from its turn for this long records the alert, which would otherwise be lost.
+REVIEW_S = 60.0  # This often, outdated ledgers are exchanged, and members that others have found faulty are tested.
+RETRY_MIN_S = 30.0  # The pause after a failed run. It doubles with each further one.
+RETRY_MAX_S = 120.0
+
+
+class Phase(Enum):
+    IDLE = auto()
+    ASKING = auto()
+    TESTING = auto()
+    RUNNING = auto()
+    SHARING = auto()
+
+
+class Alerter:
+    """Its driver calls `advance` whenever `is_due`, carries out what that returns, and stores the `ledger`."""
+
+    def __init__(self, node: Node, key: str, once: str, entropy: Callable[[int], bytes], now: float) -> None:
+        self.ledger = Ledger()
+        self._node = node
+        self._survey = Survey(node, now)
+        self._keepers = Keepers(node, key, once, self.ledger)
+        self.outbox = Outbox(self._survey, self.ledger, self._keepers, entropy)
+        self._phase = Phase.IDLE
+        self._is_driver_busy = False  # It is testing the members, or running the script.
+        self._known_keepers: list[str] = []
+        self._members_version = -1
+        self._polled_at = -inf
+        self.next_poll = -inf
+        self._work_since = inf
+        self._due_since = inf  # Since when a new alert has been due.
+        self._deferred_since = inf
+        self._next_attempt = -inf
+        self._retry_at = -inf
+        self._retry_s = RETRY_MIN_S
+        self._next_review = -inf
+
+    def close(self) -> None:
+        self._keepers.close()
+
+    def is_due(self, now: float) -> bool:
+        """Return True if `advance` has work. That is so at `next_poll` at the latest."""
+        has_changed = self._node.members_version != self._members_version and now >= self._polled_at + POLL_S
+        return now >= self.next_poll or has_changed or (self._phase is not Phase.IDLE and not self._is_waiting(now))
+
+    def advance(
+        self, troubles: Sequence[Trouble], wall_time: float, now: float, out: list[Effect]
+    ) -> CheckPaths | Report | None:
+        """Observe the troubles. A command must be followed by `on_tested`, and a report by `on_result`."""
+        self._polled_at = now
+        self.next_poll = now + POLL_S
+        self._members_version = self._node.members_version
+        self._survey.observe(troubles, now)
+        self.outbox.review(now, wall_time)
+        self._due_since = min(self._due_since, now) if self.outbox.due else inf
+        self._work_since = min(self._work_since, now) if self.outbox.has_work() else inf
+        is_blocked = self._phase is Phase.RUNNING or self._deferred_since < inf
+        if is_blocked and now >= self._due_since + self._wait_for_turn_s() + RECORD_S:
+            self.outbox.record()
+        if self._is_waiting(now):
+            return None
+        request = self._next_phase(now, out)
+        self._is_driver_busy = request is not None
+        if self._work_since == inf and not self._survey.is_changing():
+            self.next_poll = now + IDLE_POLL_S
+        return request
+
+    def on_tested(self) -> None:
+        self._is_driver_busy = False
+
+    def on_result(self, report: Report, has_succeeded: bool, wall_time: float, now: float) -> None:
+        self._is_driver_busy = False
+        self._keepers.is_failing = not has_succeeded and report.state is State.OVER
+        if has_succeeded:
+            self.outbox.mark_sent(report, wall_time)
+            self.retry_soon()
+        else:
+            self._retry_at = now + self._retry_s
+            self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
+
+    def retry_soon(self) -> None:
+        """End the pause after a failed run, because the script may work now."""
+        self._retry_at = -inf
+        self._retry_s = RETRY_MIN_S
+
+    def _is_waiting(self, now: float) -> bool:
+        return self._is_driver_busy or self._keepers.is_waiting(now)
+
+    def _enter(self, phase: Phase) -> None:
+        self._phase = phase
+        self._keepers.is_busy = phase is not Phase.IDLE
+
+    def _next_phase(self, now: float, out: list[Effect]) -> CheckPaths | Report | None:
+        match self._phase:
+            case Phase.IDLE if self._is_own_turn(now):
+                self._enter(Phase.ASKING)
+                self._keepers.exchange(now, out)
+            case Phase.IDLE:
+                return self._review(now, out)
+            case Phase.ASKING if self.outbox.has_work() and not self._defers(now):
+                self._enter(Phase.TESTING)
+                return self._test_of(self.outbox.members_to_test())
+            case Phase.TESTING if report := self.outbox.next_report():
+                self._enter(Phase.RUNNING)
+                return report
+            case Phase.TESTING | Phase.RUNNING:
+                self._enter(Phase.SHARING)
+                self._keepers.exchange(now, out)
+            case Phase.ASKING | Phase.SHARING:
+                self._enter(Phase.IDLE)
+        return None
+
+    def _is_own_turn(self, now: float) -> bool:
+        """Return True if there is work, and the candidates before this one have had their time."""
+        if self._work_since == inf:
+            self._deferred_since = inf
+            self._keepers.is_failing = False
+            self.retry_soon()
+            return False
+        if now < self._next_attempt:
+            return False
+        if due := self.outbox.due:
+            is_young = now < min(seen.since for seen in due) + SUSPICION_WAIT_S
+            return now >= self._due_since + self._wait_for_turn_s() and not (is_young and self._has_doubts(now))
+        wait_s = 0.0 if self.outbox.has_own_work() else TURN_S + self._wait_for_turn_s()
+        return now >= max(self._work_since + wait_s, self._retry_at)
+
+    def _wait_for_turn_s(self) -> float:
+        if self._survey.lost:
+            return 0.0
+        rank = self._keepers.rank()
+        is_last_resort = rank >= KEEPERS or (self._survey.own_causes and len(self._known_keepers) > 1)
+        return TURN_S * (rank + KEEPERS if is_last_resort else rank)
+
+    def _has_doubts(self, now: float) -> bool:
+        node = self._node
+        is_unclear = node.doubtful_failures(now) and node.isolated_since is None
+        return not self._survey.lost and bool(is_unclear or any(one.state == SUSPECT for one in node.members()))
+
+    def _defers(self, now: float) -> bool:
+        """Return True if this node leaves the work to others for now, and set the time of its next attempt."""
+        keepers = self._keepers
+        # Of two candidates, the other one is as likely to blame itself.
+        causes = self._survey.own_causes if len(keepers.candidates()) > 2 else []
+        is_cut_off = any(traits_of(cause).cuts_off for cause in causes) and not keepers.has_reply()
+        if keepers.is_another_busy() or is_cut_off:
+            patience_s = DEFER_MAX_S
+        elif keepers.is_unanswered() and not self._survey.lost:
+            patience_s = UNANSWERED_WAIT_S
+        else:
+            self._deferred_since = inf
+            return False
+        self._deferred_since = min(self._deferred_since, now)
+        self._next_attempt = now + TURN_S * (1 + keepers.rank())
+        return now < self._deferred_since + patience_s
+
+    def _review(self, now: float, out: list[Effect]) -> CheckPaths | None:
+        """Keep the ledger current, and look into faults of the network that only other members have found."""
+        name = self._node.name
+        keepers = self._keepers.live_names()[:KEEPERS]
+        needs_ledger = name in keepers or self._known_keepers in ([], [name])
+        has_new_keepers = needs_ledger and not set(keepers).issubset(self._known_keepers)
+        self._known_keepers = keepers
+        is_time = now >= self._next_review
+        if is_time:
+            self._next_review = now + REVIEW_S + TURN_S * self._keepers.rank()
+        if has_new_keepers or (is_time and self.ledger.open_alerts()):
+            self._keepers.exchange(now, out)
+        if is_time and keepers[:1] == [name]:
+            hints = self._node.diagnosis.hints
+            reported = self.ledger.reported()
+            if any(hints.suggests_testing(one) and subject(one) not in reported for one in hints.names()):
+                return self._test_of(())
+        return None
+
+    def _test_of(self, names: Iterable[str]) -> CheckPaths:
+        """Return a test of some of the named members that are alive, or else of those that `status` would test."""
+        node = self._node
+        alive = [name for name in dict.fromkeys(names) if name != node.name and node.serf.roster.is_active(name)]
+        return CheckPaths(tuple(alive[:UNUSUAL_MAX]))

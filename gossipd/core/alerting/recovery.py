@@ -1,0 +1,129 @@
+"""Decides which subjects of an alert are over, and how they have ended.
+
+The absence of a trouble proves nothing. An instance that was down is no longer a trouble when its machine dies, and a
+node that is cut off sees no outage. A subject is therefore over only if the member list shows a good outcome too.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from gossipd.core.alerting.survey import REBOOT_S, SETTLE_S, Survey
+from gossipd.core.alerts.ledger import Alert, Reported
+from gossipd.core.alerts.sightings import QUIET_S
+from gossipd.core.alerts.subjects import FAILURE, REACHABILITY, UNPLANNED, Subject, Topic, member_topics, subject
+from gossipd.core.serf.members.departures import MISSING_KEPT_S
+from gossipd.core.serf.tags import decode_services
+from gossipd.core.swim.table import ALIVE
+from gossipd.model.services.tags import ServiceState
+from gossipd.model.troubles import TroubleCause, traits_of
+
+
+class Outcome(Enum):
+    RECOVERED = auto()
+    REMOVED = auto()  # The member has left or was forgotten, or the service is no longer announced.
+
+
+class Ending(NamedTuple):
+    """The part of a group that is over."""
+
+    group: Reported
+    members: dict[str, Outcome]
+    services: dict[str, Outcome]  # Those that had no instance.
+
+
+class Recovery:
+    """Compares alerts with the survey. Call `review` after each observation."""
+
+    def __init__(self, survey: Survey) -> None:
+        self._survey = survey
+        self._node = survey.node
+        self._now = 0.0
+        self._wall_time = 0.0
+        self._met: set[str] = set()  # The members in open alerts that this process has known.
+        self._unsettled: set[str] = set()  # The members with a trouble that may soon get an alert.
+
+    def review(self, alerts: list[Alert], now: float, wall_time: float) -> None:
+        survey = self._survey
+        self._now = now
+        self._wall_time = wall_time
+        named = {name for alert in alerts for group in alert.groups for name in group.members}
+        self._met = {name for name in named if name in self._met or survey.member(name)}
+        self._unsettled = {
+            seen.topic.member
+            for seen in survey.sightings.unreported(now)
+            if seen.is_present(now)
+            and not survey.is_silenced(seen.topic, seen.trouble)
+            and (not seen.is_held or survey.is_starting(seen.topic.member, seen.topic.service))
+        }
+
+    def ended_subjects(self, alert: Alert) -> set[Subject]:
+        """Return the subjects of an alert that are over."""
+        survey = self._survey
+        if self._now < survey.started_at + SETTLE_S:
+            return set()
+        ended = {key for key in alert.subjects if survey.sightings.is_over(key, self._now)}
+        if self._now < survey.sees_cluster_since + SETTLE_S:
+            own = (one for group in alert.groups for one in member_topics(self._node.name, group.cause, group.services))
+            ended &= {topic.subject for topic in own if topic.aspect not in REACHABILITY}
+        for group in alert.groups if ended else ():
+            for service in group.services_down:
+                if not self._service_outcome(service, group):
+                    ended -= {Topic("", aspect, service).subject for aspect in (TroubleCause.OUTAGE, UNPLANNED)}
+            # An outage is over with the first instance, and does not wait for those that were drained or have failed.
+            if group.cause != TroubleCause.OUTAGE or not all(map(survey.serving, group.services)):
+                for name in group.members:
+                    if not self._member_outcome(name, group):
+                        ended -= {topic.subject for topic in member_topics(name, group.cause, group.services)}
+        return ended if ended != alert.subjects or self.endings(alert) else set()
+
+    def endings(self, alert: Alert) -> list[Ending]:
+        """Return what an all-clear may name. A trouble that another alert has reported may still last."""
+        endings = []
+        for group in alert.groups:
+            members = {name: how for name in group.members if (how := self._member_outcome(name, group))}
+            services = {name: how for name in group.services_down if (how := self._service_outcome(name, group))}
+            names = [*members] or sorted({name for service in services for name in self._survey.serving(service)})
+            if names and (members or group.cause == TroubleCause.OUTAGE):
+                part = group._replace(members=names, services=[*services] if group.services_down else group.services)
+                if services or group.cause != TroubleCause.OUTAGE:
+                    endings.append(Ending(part, members, services))
+        return endings
+
+    def _member_outcome(self, name: str, group: Reported) -> Outcome | None:
+        """Return how the trouble of one member in a group has ended, or None if it may not have."""
+        now = self._now
+        member = self._survey.member(name)
+        traits = traits_of(group.cause)
+        topics = member_topics(name, group.cause, group.services)
+        if any(seen.ended is None for seen in self._survey.sightings.of(topic.subject for topic in topics)):
+            return None
+        if member is None:
+            # A member that this node has never met, or has given up searching for, may well be down.
+            was_dropped = name in self._met and self._wall_time < group.since + MISSING_KEPT_S
+            may_be_stranger = traits.prevents_joining and group.cause != TroubleCause.ISOLATED
+            return Outcome.REMOVED if was_dropped or may_be_stranger or name in self._node.serf.roster.pruned else None
+        if member.status == "left":
+            departure = self._node.departures.get(name)
+            may_return = departure and departure.search_until is not None and now < member.since + REBOOT_S
+            return None if may_return else Outcome.REMOVED
+        is_steady = now >= member.since + (SETTLE_S if traits.is_local_fault else QUIET_S)
+        if not self._responds(name) or not is_steady or name in self._unsettled:
+            return None
+        if traits.concerns_service and not traits.is_local_fault:
+            states = {one.state for one in decode_services(member.meta) if one.service in group.services}
+            if states != {ServiceState.UP}:
+                return None if states else Outcome.REMOVED
+        return Outcome.RECOVERED
+
+    def _service_outcome(self, service: str, group: Reported) -> Outcome | None:
+        if service in self._survey.catalog():
+            return Outcome.RECOVERED if any(map(self._responds, self._survey.serving(service))) else None
+        return Outcome.REMOVED if all(self._member_outcome(name, group) for name in group.members) else None
+
+    def _responds(self, name: str) -> bool:
+        member = self._node.member(name)
+        if member is None or member.status != "alive" or member.state != ALIVE or member.announced_stop:
+            return False
+        return all(seen.ended is not None for seen in self._survey.sightings.of([subject(name, FAILURE)]))

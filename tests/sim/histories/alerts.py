@@ -1,0 +1,142 @@
+"""Histories in which each machine has a `trouble` handler with `once`, whose channel sometimes fails."""
+
+from __future__ import annotations
+
+import json
+from random import Random
+
+from gossipd.core.alerting.alerter import Alerter
+from gossipd.core.alerting.reports import Report
+from gossipd.core.commands import AddSilence
+from gossipd.daemon.handlers.dispatch.alert_text import trouble_event
+from gossipd.model.troubles import Trouble, TroubleCause
+from tests.sim.histories.alert_promises import AFTER_S, AlertPromises
+from tests.sim.histories.fleet import Fleet
+from tests.sim.histories.promises import CALM_S
+from tests.sim.histories.steps import draw_history
+
+EPOCH = 1_800_000_000
+SCRIPT_S = 1.0
+LAST_ALL_CLEAR_S = 1500
+STEPS_MAX = 26
+
+
+class Channel:
+    """Drives the alerter of one process, as the daemon does."""
+
+    def __init__(self, world, machine, process, promises, remind_s):
+        self.alerter = Alerter(process.node, "mail-1", "mail", world.rng.randbytes, world.now)
+        self.alerter.outbox.after_s, self.alerter.outbox.remind_s = AFTER_S, remind_s
+        self._world, self._machine, self._process, self._promises = world, machine, process, promises
+        self._host = world.hosts[machine.name]
+        self._test = self._report = None
+        self._script_ends = 0.0
+
+    def tick(self):
+        now = self._world.now
+        if self._test in self._host.replies:
+            self._test = None
+            self.alerter.on_tested()
+        if self._report and now >= self._script_ends:
+            self.alerter.on_result(self._report, self._has_succeeded, EPOCH + now, now)
+            self._report = None
+        if self.alerter.is_due(now):
+            self._world.run_in_core(self._host, self._advance)
+
+    def _advance(self, now, out):
+        node = self._process.node
+        troubles = self._process.troubles()
+        if node.member_count() == 1 and node.rejoiner.searched_addresses():
+            troubles.append(Trouble(TroubleCause.SEEDS, (), now, "alone, cannot join"))
+        request = self.alerter.advance(troubles, EPOCH + now, now, out)
+        if isinstance(request, Report):
+            document = json.loads(trouble_event(request, "", EPOCH + now).payload)
+            self._has_succeeded = self._promises.deliver(self._machine, document)
+            self._report, self._script_ends = request, now + SCRIPT_S
+        elif request:
+            self._test = self._world.command(self._machine.name, request)
+
+
+class AlertFleet(Fleet):
+    """Has further steps, and checks only the promises about alerts."""
+
+    _handler_tags = (("once:mail", "yes"),)
+
+    def __init__(self, world, remind_s=0.0):
+        super().__init__(world)
+        self.promises = AlertPromises(world, self._model, self._processes)
+        self._channels = {}
+        self._remind_s = remind_s
+
+    def apply(self, step):
+        self.promises.count_step(step)
+        super().apply(step)
+
+    def _boot(self, machine, files):
+        super()._boot(machine, files)
+        channel = Channel(self._world, machine, self._processes[machine.name], self.promises, self._remind_s)
+        if machine in self._channels:
+            channel.alerter.ledger.merge(self._channels[machine].alerter.ledger.encode())
+        self._channels[machine] = channel
+
+    def _tick(self, machine):
+        self._processes[machine.name].save_if_due()
+        self._channels[machine].tick()
+
+    def mail(self, *names):
+        """Break the channel on these machines, or on all for "*", and repair it on the others."""
+        self.promises.broken = names
+
+    def silence(self, name, seconds, member="", service=""):
+        """Create a silence on a machine. "*" stands for any member. The random histories have none."""
+        self.promises.silent_until = self._world.now + float(seconds)
+        self._world.command(name, AddSilence(float(seconds), "work", member.strip("*"), service, not member))
+
+    def flap(self, name, count, down_s, up_s):
+        """Let a healthy service fail again and again."""
+        if any(machine.serves for machine in self._up(name)):
+            with self.promises.one_incident(self._model.machines[name], int(count)):
+                for seconds in [down_s, up_s] * int(count):
+                    self.service(name)
+                    self.wait(seconds)
+
+    def calm(self):
+        """Repair everything, and check that each alert arrives and gets its all-clear."""
+        self.heal()
+        self._end_pauses()
+        self.start(*self._model.machines)
+        for machine in self._model.running():
+            if not machine.is_healthy:
+                self.service(machine.name)
+            if machine.is_drained:
+                self.drain(machine.name)
+        self.wait(CALM_S / 2)
+        for name in sorted(self._model.displaced):
+            self.forget(self._model.running()[0].name, name)
+        self.mail()
+        for _ in range(LAST_ALL_CLEAR_S // 10):
+            if not any(self._channels[machine].alerter.ledger.open_alerts() for machine in self._model.running()):
+                break
+            self.wait(10)
+        self.promises.check_after_calm()
+
+
+def draw_alert_history(seed):
+    """Return an ordinary history with longer waits, and with more failures of services and of the channel."""
+    rng = Random(f"{seed}/alerts")
+    ordinary = draw_history(seed)[:STEPS_MAX]
+    names = ordinary[0].split()[1:]
+    steps = []
+    for step in ordinary:
+        kind = step.split()[0]
+        if kind in ("event", "query", "tag"):
+            step = f"service {step.split()[1]}"
+        elif kind == "wait" and rng.random() < 0.25:
+            step = f"wait {rng.choice((45, 60, 90))}"
+        if kind not in ("calm", "week"):
+            steps.append(step)
+        if rng.random() < 0.08:
+            steps.append(rng.choice(("mail", "mail *", f"mail {rng.choice(names)}")))
+        if rng.random() < 0.005:
+            steps.append(f"flap {rng.choice(names)} 6 {rng.choice((8, 50))} {rng.choice((20, 130))}")
+    return steps
