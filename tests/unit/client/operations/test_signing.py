@@ -63,8 +63,9 @@ def ssh_add(tmp_path, monkeypatch):
     path = tmp_path / "agent"
     with subprocess.Popen(["ssh-agent", "-Da", path], stdout=subprocess.DEVNULL, preexec_fn=die_with_parent) as agent:
         try:
-            wait_until(path.exists, "the agent listens")
             monkeypatch.setenv("SSH_AUTH_SOCK", str(path))
+            # The socket exists before the agent listens on it. Status 1 means that the agent has no keys.
+            wait_until(lambda: subprocess.run(["ssh-add", "-l"], capture_output=True).returncode == 1, "the agent")
             yield lambda *words: subprocess.run(["ssh-add", "-q", *words], check=True)
         finally:
             agent.kill()
