@@ -102,3 +102,11 @@ def test_the_advice_for_a_removed_socket_works(web1):
     assert "its socket was removed" in advice and "not running" not in advice
     web1.run(advice.rpartition("run: ")[2])
     assert "web1" in web1.run("gossipctl members")
+
+
+def test_a_test_alert_goes_through_the_handler_service_and_reports_the_error(web1):
+    web1.write("/usr/sbin/sendmail", "#!/bin/sh\necho no-relay >&2; exit 75\n", 0o755)
+    assert "no-relay" in web1.run("! gossipctl alert test 2>&1")
+    assert "no-relay" in web1.run("! gossipctl status")
+    web1.write("/usr/sbin/sendmail", SENDMAIL, 0o755)
+    assert "Test: an alert from web1" in web1.run("gossipctl alert test >/dev/null 2>&1 && cat /tmp/mail")

@@ -21,7 +21,8 @@ def test_a_secret_stays_on_its_machine(lab, tmp_path, source):
     alerts = f'[[handler]]\non = ["trouble"]\nafter = "2s"\nrun = "(cat; env) >>{tmp_path}/mail"\n'
     agent.config.write_text(f'[snapshot]\npath = "{tmp_path}/snapshot"\n{alerts}{SOURCES[source]}')
     agent.start()
-    (record,) = wait_until(lambda: list(tmp_path.glob("snapshot.alerts-*-1")), "the alert is recorded")
+    wait_until(lambda: "trouble handler has run" in agent.log_text(), "the alert is sent")
+    (record,) = tmp_path.glob("snapshot.alerts-*-1")
     assert SECRET in agent.ctl("status")[1]
 
     assert agent.ctl("web", "--write", str(tmp_path / "page"))[0] == 0

@@ -198,7 +198,7 @@ INCIDENTS = {
     "power cut": (power_cut, DB_LOST),
     "rack": (
         lambda site: power_cut(site, NAMES[:3]),
-        ["Trouble: db, web are unavailable; g1, g2, g3: *", "All clear: db, web are available; g1, g2, g3 are back *"],
+        ["Trouble: db, web are unavailable; g1, g2, g3: *", "All clear: db, web are available; g1, g2, g3 are back; *"],
     ),
     "all but one": (
         lambda site: power_cut(site, NAMES[:4]),
@@ -207,11 +207,16 @@ INCIDENTS = {
     "cut cable": (cut_cable, DB_LOST),
     "full disk": (full_disk, ["Trouble: g1: *", "All clear: g1 has recovered *"]),
     "crash loop": (crash_loop, ["Trouble: *g1: *", "All clear: *g1 *"]),
-    "service crash loop": (service_crash_loop, ["Trouble: g2: *keeps happening", "All clear: web is up on g2 *"]),
+    "service crash loop": (service_crash_loop, ["Trouble: g2: web is down: *", "All clear: web is up on g2; *"]),
     "shutdown": (shutdown, DB_LOST),
     "growing outage": (
         growing_outage,
-        ["Trouble: g1: *", "Trouble: web is unavailable; *", "All clear: * g2; still open: g1: *", "All clear: * g1 *"],
+        [
+            "Trouble: g1: *",
+            "Trouble: web is unavailable; *",
+            "All clear: * g2; still open: g1: *",
+            "All clear: * g1; *",
+        ],
     ),
     "broken mail": (broken_mail, ["Trouble (late, already over): db is unavailable; *", DB_LOST[1]]),
     "silence": (silence, DB_LOST),

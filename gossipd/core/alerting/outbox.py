@@ -17,6 +17,7 @@ from gossipd.model.incidents import GAP_MAX_S
 from gossipd.model.troubles import TroubleCause
 
 BACKLOG_MAX = 3  # More unsent alerts than this become one.
+LAST_RESORT_RETRY_S = 900.0  # A candidate that is no keeper retries another member's alert this rarely.
 ID_BYTES = 8
 
 
@@ -71,15 +72,19 @@ class Outbox:
         sent = [alert for alert in reversed(self._ledger.open_alerts()) if alert.is_sent]
         alerts = [*self._ledger.unsent(), *(one for one in sent if one.id in self._ended or self._to_remind(one))]
         if self._tried_at and self._keepers.rank() >= KEEPERS:
-            # Only keepers show that they are busy, so the retries of hundreds of others would end in duplicates.
-            alerts = [alert for alert in alerts if alert.sender == self._name or alert.id not in self._tried_at]
+            # Only keepers show that they are busy, so quick retries of hundreds of others would end in duplicates.
+            recent = {id for id, at in self._tried_at.items() if self._now < at + LAST_RESORT_RETRY_S}
+            alerts = [alert for alert in alerts if alert.sender == self._name or alert.id not in recent]
         return sorted(alerts, key=lambda alert: self._tried_at.get(alert.id, -inf))
 
     def _to_remind(self, alert: Alert) -> list[Sighting]:
         """Return the subjects of a sent alert for which a reminder is due."""
         if not self.remind_s or self._wall_time < alert.reported_at + self.remind_s:
             return []
-        return [seen for seen in self._sightings.of(alert.subjects) if seen.ended is None and not seen.is_held]
+        lasting = [seen for seen in self._sightings.of(alert.subjects) if seen.ended is None and not seen.is_held]
+        # If a later alert has reported a member's failure, that one has the reminders.
+        elsewhere = self._ledger.reported() - alert.subjects if lasting else ()
+        return [seen for seen in lasting if subject(seen.topic.member, FAILURE) not in elsewhere]
 
     # Changes of the ledger
 
@@ -106,9 +111,11 @@ class Outbox:
             self._ledger.put(replace(report.alert, is_sent=True, reported_at=int(wall_time)))
 
     def _withdraw_lost_contacts(self) -> None:
-        """Withdraw the unsent alert of a node that was cut off, if the other side has sent one about that."""
+        """Withdraw the unsent alert of a node that was cut off, if it is drained or the others have sent one."""
         for alert in [] if self._survey.lost else self._ledger.unsent():
-            if all(group.cause == TroubleCause.ISOLATED for group in alert.groups) and any(
+            if any(group.cause != TroubleCause.ISOLATED for group in alert.groups):
+                continue
+            if self._survey.is_drained(alert.sender) or any(
                 alert.sender in group.members and abs(group.since - alert.groups[0].since) <= GAP_MAX_S
                 for other in self._ledger.open_alerts()
                 if other.is_sent and other.subjects & {subject(alert.sender, FAILURE), subject(alert.sender, LOST)}
@@ -177,9 +184,9 @@ class Outbox:
         else:
             return None
         rest = [seen for seen in self._sightings.present(self._now) if seen.topic.subject not in alert.subjects]
-        if not is_over:  # The groups of an outage name all of its instances already.
-            out = {name for one in groups for name in one.group.services_down}
-            rest = [seen for seen in rest if seen.topic.service not in out]
+        if not is_over:
+            shown = {(group.cause, name, *group.services) for group, _ in groups for name in group.members}
+            rest = [one for one in rest if (one.trouble.cause, one.topic.member, *one.trouble.services) not in shown]
         services = services_of(self._survey, (name for one in groups for name in one.group.members))
         available = {name: serving for name in services if (serving := self._survey.serving(name))}
         quiet_s = max((seen.quiet_s for seen in sightings if seen.is_recurring), default=0.0)

@@ -6,18 +6,30 @@ node that is cut off sees no outage. A subject is therefore over only if the mem
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from enum import Enum, auto
 from typing import NamedTuple
 
-from gossipd.core.alerting.survey import REBOOT_S, SETTLE_S, Survey
+from gossipd.core.alerting.survey import SETTLE_S, Survey
 from gossipd.core.alerts.ledger import Alert, Reported
 from gossipd.core.alerts.sightings import QUIET_S
-from gossipd.core.alerts.subjects import FAILURE, REACHABILITY, UNPLANNED, Subject, Topic, member_topics, subject
+from gossipd.core.alerts.subjects import (
+    FAILURE,
+    INSTANCE,
+    REACHABILITY,
+    Subject,
+    Topic,
+    member_topics,
+    outage_topics,
+    subject,
+)
 from gossipd.core.serf.members.departures import MISSING_KEPT_S
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.table import ALIVE
 from gossipd.model.services.tags import ServiceState
 from gossipd.model.troubles import TroubleCause, traits_of
+
+REBOOT_S = 600.0  # For this long, a member that has left may only be rebooting.
 
 
 class Outcome(Enum):
@@ -59,24 +71,48 @@ class Recovery:
         }
 
     def ended_subjects(self, alert: Alert) -> set[Subject]:
-        """Return the subjects of an alert that are over."""
+        """Return the subjects of an alert that are over, or for which its text no longer holds."""
         survey = self._survey
         if self._now < survey.started_at + SETTLE_S:
             return set()
         ended = {key for key in alert.subjects if survey.sightings.is_over(key, self._now)}
+        # A trouble that recurs will bring its other subjects back too.
+        lasting = survey.sightings.of(alert.subjects - ended) if ended else ()
+        recurring = {seen.topic.service or seen.topic.member for seen in lasting if seen.is_recurring}
+        topics = [seen.topic for seen in survey.sightings.of(ended)]
+        ended -= {topic.subject for topic in topics if topic.service in recurring or topic.member in recurring}
         if self._now < survey.sees_cluster_since + SETTLE_S:
-            own = (one for group in alert.groups for one in member_topics(self._node.name, group.cause, group.services))
-            ended &= {topic.subject for topic in own if topic.aspect not in REACHABILITY}
+            ended &= {topic.subject for group in alert.groups for topic in self._local_topics(group)}
         for group in alert.groups if ended else ():
             for service in group.services_down:
                 if not self._service_outcome(service, group):
-                    ended -= {Topic("", aspect, service).subject for aspect in (TroubleCause.OUTAGE, UNPLANNED)}
+                    ended -= {topic.subject for topic in outage_topics(service)}
             # An outage is over with the first instance, and does not wait for those that were drained or have failed.
             if group.cause != TroubleCause.OUTAGE or not all(map(survey.serving, group.services)):
                 for name in group.members:
                     if not self._member_outcome(name, group):
                         ended -= {topic.subject for topic in member_topics(name, group.cause, group.services)}
-        return ended if ended != alert.subjects or self.endings(alert) else set()
+        if ended == alert.subjects:
+            return ended if self.endings(alert) else set()
+        outdated = ended | alert.subjects.intersection(self._not_restarted(alert))
+        return ended if outdated == alert.subjects else outdated
+
+    def _local_topics(self, group: Reported) -> Iterator[Topic]:
+        """Yield the topics whose end this node can see without the others."""
+        name = self._node.name
+        yield from (one for one in member_topics(name, group.cause, group.services) if one.aspect not in REACHABILITY)
+        for service in group.services_down:
+            if name in self._survey.serving(service):
+                yield from outage_topics(service)
+
+    def _not_restarted(self, alert: Alert) -> Iterator[Subject]:
+        """Yield the instances that have not come back with their failed machines, and so need an alert of their own."""
+        failed = {name for group in alert.groups if traits_of(group.cause).may_be_gone for name in group.members}
+        for seen in self._survey.sightings.of(alert.subjects) if failed else ():
+            name, aspect, service = seen.topic
+            is_down = aspect == INSTANCE and seen.ended is None and not seen.is_held and not seen.is_recurring
+            if is_down and name in failed and self._responds(name) and not self._survey.is_starting(name, service):
+                yield seen.topic.subject
 
     def endings(self, alert: Alert) -> list[Ending]:
         """Return what an all-clear may name. A trouble that another alert has reported may still last."""
@@ -105,9 +141,7 @@ class Recovery:
             may_be_stranger = traits.prevents_joining and group.cause != TroubleCause.ISOLATED
             return Outcome.REMOVED if was_dropped or may_be_stranger or name in self._node.serf.roster.pruned else None
         if member.status == "left":
-            departure = self._node.departures.get(name)
-            may_return = departure and departure.search_until is not None and now < member.since + REBOOT_S
-            return None if may_return else Outcome.REMOVED
+            return None if now < member.since + REBOOT_S else Outcome.REMOVED
         is_steady = now >= member.since + (SETTLE_S if traits.is_local_fault else QUIET_S)
         if not self._responds(name) or not is_steady or name in self._unsettled:
             return None

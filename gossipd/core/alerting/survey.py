@@ -23,7 +23,6 @@ from gossipd.model.troubles import Trouble, TroubleCause, details_advice, traits
 SETTLE_S = 20.0  # After a start, a stall or a loss of contact, it takes this long to learn of all troubles.
 STARTUP_S = 180.0  # After its member has joined, an instance has this long to come up for the first time.
 FIRST_CHECK_S = 3.0  # Until then, a member that has joined may announce the state from before its stop.
-REBOOT_S = 600.0  # For this long, a member that has left may only be rebooting.
 LOST_MAX = 100  # A node that has lost all members follows this many of them.
 
 
@@ -58,7 +57,7 @@ class Survey:
         troubles = self._with_lost_members(troubles)
         own = [one for one in troubles if not one.members]
         self.own_causes = [one.cause for one in own]
-        if not self.lost and (node.isolated_since is not None or self._is_alone_after_leaves()):
+        if node.isolated_since is not None or is_hidden:
             troubles += self._withheld_outages()
         public = (_public_form(one, node.name) for one in troubles)
         topics = {topic: one for one in public for topic in topics_of(one, node.departures.failed)}
@@ -127,10 +126,7 @@ class Survey:
         rest = [one for one in troubles if not is_alone(one)]
         if self.lost:
             return [*rest, replace(alone, cause=TroubleCause.ISOLATED, members=tuple(self.lost[:LOST_MAX]))]
-        return rest if any(self._now < one.since + REBOOT_S for one in node.departures) else troubles
-
-    def _is_alone_after_leaves(self) -> bool:
-        return self.sees_cluster_since == inf and not self.own_causes
+        return rest if any(one.status == "left" for one in node.departures) else troubles
 
     def _withheld_outages(self) -> list[Trouble]:
         """Return the outages that `status` leaves out while no member responds, unless this node is at fault."""
@@ -141,7 +137,11 @@ class Survey:
             return self._now if instance.member.status == "alive" else instance.member.since
 
         troubles = service_troubles(self.catalog(), self.node.name, {}, since, sees_cluster=True)
-        return [one for one in troubles if one.cause is TroubleCause.OUTAGE]
+        announced = (
+            one for member in filter(None, map(self.member, self.lost)) for one in decode_services(member.meta)
+        )
+        maybe_up = {one.service for one in announced if one.state is ServiceState.UP}
+        return [one for one in troubles if one.cause is TroubleCause.OUTAGE and maybe_up.isdisjoint(one.services)]
 
     # What holds an alert back
 
@@ -161,8 +161,13 @@ class Survey:
             return False
         if topic.service:
             is_out = member.status in ("leaving", "left") or has_drain(decode_tags(member.meta), topic.service)
-            return is_out or self.is_starting(topic.member, topic.service)
-        return topic.aspect in REACHABILITY and decode_tags(member.meta).get(DRAIN_ALL) == YES
+            was_down = any(not seen.is_held for seen in self.sightings.of([topic.subject]))
+            return is_out or (self.is_starting(topic.member, topic.service) and not was_down)
+        return topic.aspect in REACHABILITY and self.is_drained(topic.member)
+
+    def is_drained(self, name: str) -> bool:
+        member = self.member(name)
+        return member is not None and decode_tags(member.meta).get(DRAIN_ALL) == YES
 
     def is_starting(self, name: str, service: str) -> bool:
         member = self.node.member(name)
@@ -170,14 +175,14 @@ class Survey:
         return bool(service) and came_up is not None and service not in came_up
 
     def is_silenced(self, topic: Topic, trouble: Trouble) -> bool:
-        """Return True if silences cover a topic. For an outage, they must cover each instance that should be up."""
+        """Return True if silences cover a topic. For an outage, they must cover all members with the service."""
         if not self._silences:
             return False
         names: Sequence[str] = [topic.member]
         if not topic.member:
-            broken = (ServiceState.DOWN, ServiceState.FAILED)
-            instances = self.catalog().instances(topic.service)
-            names = [one.member.name for one in instances if one.state in broken] or trouble.members
+            began = min(silence.since for silence in self._silences)
+            providers = self.catalog().providers(topic.service)
+            names = [one.name for one in providers if one.status != "left" or one.since >= began] or trouble.members
         services = [topic.service] if topic.service else trouble.services or [""]
         scopes = {(silence.member, silence.service) for silence in self._silences}
         if trouble.cause is TroubleCause.ISOLATED and (self.node.name, "") in scopes:

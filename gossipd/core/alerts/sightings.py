@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from math import inf
 
-from gossipd.core.alerts.subjects import Subject, Topic
+from gossipd.core.alerts.subjects import FAILURE, Subject, Topic, subject
 from gossipd.model.troubles import Trouble
 
 QUIET_S = 10.0
@@ -25,6 +25,8 @@ EPISODES_LASTING = 5
 """From this episode on, it counts as present during its pauses. Fewer may be deploys."""
 RELAPSE_QUIET_S = 300.0
 """A subject that has returned after its alert had ended must be absent for at least this long."""
+BRIEF_S = 10.0
+"""A service that has been down for less than this may be restarting, and stays out of an alert about other members."""
 AGREEMENT_S = 30.0
 """After another member has found a subject to be over, this node has this long to find that too."""
 
@@ -42,6 +44,10 @@ class Sighting:
     longest_pause_s: float = 0.0
     is_held: bool = False  # Planned work or a silence keeps it out of alerts for now.
     cleared_in: float = inf  # The number of the first episode after which its alert has ended.
+
+    @property
+    def members(self) -> tuple[str, ...]:
+        return (self.topic.member,) if self.topic.member else self.trouble.members
 
     @property
     def since(self) -> float:
@@ -93,6 +99,7 @@ class Sightings:
             elif now >= seen.ended + PAUSE_MAX_S and seen.is_over(now):
                 del self._sightings[key]
         for topic, trouble in troubles.items():
+            is_held_now = is_held(topic, trouble)  # This may depend on the previous sighting.
             began = waiting_since.get(topic.member, now)
             seen = self._sightings.setdefault(topic.subject, Sighting(topic, trouble, began, began))
             if seen.ended is not None:
@@ -101,7 +108,7 @@ class Sightings:
                 seen.began = began
                 seen.ended = None
             seen.trouble = trouble
-            seen.is_held = is_held(topic, trouble)
+            seen.is_held = is_held_now
 
     def backdate(self, key: Subject, since: float) -> None:
         """Record that a present subject began before this process did."""
@@ -149,8 +156,17 @@ class Sightings:
         """
         new = [seen for seen in self.unreported(now) if not seen.is_held and seen.since <= now]
         due = [seen for seen in new if seen.is_present(now)]
-        if not any(now >= seen.since + after_s for seen in due):
+        if not any(now >= self._waiting_since(seen) + after_s for seen in due):
             return []
-        members = {seen.topic.member for seen in due}
+        brief_s = min(after_s, BRIEF_S)
+        serious = (seen for seen in due if not seen.topic.service or now >= seen.since + brief_s)
+        members = {name for seen in serious for name in seen.members}
+        due = [seen for seen in due if not members.isdisjoint(seen.members)]
         pausing = (seen for seen in new if seen.episodes > 1 and not seen.is_present(now))
         return due + [seen for seen in pausing if members.issuperset(seen.trouble.members)]
+
+    def _waiting_since(self, seen: Sighting) -> float:
+        """Return when the wait for an alert began. Brief failures of a member whose contact is reported are no news."""
+        if seen.topic.aspect == FAILURE and subject(seen.topic.member) in self._reported:
+            return seen.began if seen.ended is None else inf
+        return seen.since

@@ -70,3 +70,7 @@ def member_topics(member: str, cause: str, services: Sequence[str]) -> list[Topi
     if traits.concerns_service:
         return [Topic(member, INSTANCE, service) for service in services] if len(services) == 1 else []
     return [Topic(member, aspect) for aspect in REACHABILITY]
+
+
+def outage_topics(service: str) -> list[Topic]:
+    return [Topic("", aspect, service) for aspect in (TroubleCause.OUTAGE, UNPLANNED)]

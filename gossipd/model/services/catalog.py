@@ -117,6 +117,10 @@ class Catalog(Generic[M]):
             or any(said.state is not ServiceState.UP for said in announced)
         )
 
+    def providers(self, service: str) -> list[M]:
+        """Return the members that announce a service, whatever their status."""
+        return self._providers[service][0] if service in self._providers else []
+
     def last_instances(self, service: str) -> list[Instance[M]]:
         """Return the `instances` of an announced service or, if all its members have left, theirs as FAILED."""
         if instances := self.instances(service):

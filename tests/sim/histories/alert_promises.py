@@ -15,6 +15,7 @@ from tests.sim.histories.promises import SPREAD_S, Promises
 AFTER_S = 30.0
 DUE_S = AFTER_S + 45.0  # The same limit holds for one machine and for all but one.
 STARTUP_S = 180.0
+REBOOT_S = 600.0
 KEEPERS = 5
 NOTICE_S = 15.0  # An all-clear cannot know of a relapse that is this recent.
 SLOW_NOTICE_S = 60.0  # After a failure, gossip may miss a member.
@@ -53,6 +54,7 @@ class AlertPromises(Promises):
         self.silent_until = -inf
         self.mails = []
         self._well_at = {}
+        self._first_left = {}
         self._episodes = {}
         self._owed = []
         self._in_touch = set()
@@ -84,7 +86,8 @@ class AlertPromises(Promises):
         ids = {one.document["id"] for one in self._sent("begun")}
         self._expect("6 follows its alert", mail.document["id"] in ids, f"{summary!r} has no alert")
         is_slow = max([self._disturbed_at, *model.faults]) > mail.at - 2 * SLOW_NOTICE_S
-        removed = {*model.ever_left, *model.forgotten_at, *model.displaced}
+        left = (name for name in model.ever_left if self._first_left.get(name, inf) < mail.at - REBOOT_S + NOTICE_S)
+        removed = {*left, *model.forgotten_at, *model.displaced}
         for kind, name in sorted(mail.facts):
             notice_s = SLOW_NOTICE_S if is_slow and kind != "member" else NOTICE_S
             is_true = self._well_at.get((kind, name), -inf) >= mail.at - notice_s
@@ -96,8 +99,15 @@ class AlertPromises(Promises):
 
     # 7 and 8. An alert is delivered, and in time whatever the size of the outage
 
+    def review_change(self, machine):
+        """Allow no extra time, because the limits for alerts include a push/pull."""
+
+    def review_start(self, machine):
+        """Do nothing, because these histories have no events."""
+
     def update_links(self):
         super().update_links()
+        self._first_left = dict.fromkeys(self._model.ever_left, self._world.now) | self._first_left
         if self._is_disturbed():
             self._disturbed_at = self._world.now
         for episode in self._episodes.values():
@@ -129,7 +139,9 @@ class AlertPromises(Promises):
 
     def _begin(self, fact, machines):
         now = self._world.now
-        steady = [one for one in machines if fact[0] != "member" or now >= one.changed_at + SPREAD_S]
+        steady = [
+            one for one in machines if fact[0] != "member" or (one.witnesses and now >= one.changed_at + SPREAD_S)
+        ]
         observers = [one for one in self._model.running() if any((one, other) in self._in_touch for other in steady)]
         joined_at = max([*self._links.values(), *self._model.faults], default=now)
         is_starting = fact[0] == "instance" and now < joined_at + NOTICE_S
@@ -172,6 +184,8 @@ class AlertPromises(Promises):
         for mail in self._sent("begun"):
             if mail.document["id"] not in cleared and len(running) == 1 < len(self._model.machines):
                 self._excuse("7 ends", "it is left alone")
+            elif mail.document["id"] not in cleared and self._model.displaced & {name for _, name in mail.facts}:
+                self._excuse("7 ends", "its member's address was reused")
             elif mail.document["id"] in cleared or mail.sender in running:
                 self._expect("7 ends", mail.document["id"] in cleared, f"{mail.document['summary']!r} stays open")
             else:

@@ -45,7 +45,7 @@ def trial_events(id: str, node: str, cluster: str, wall_time: float) -> list[Tro
 def _alert(report: Report, wall_time: float) -> tuple[str, list[str]]:
     """Return the summary and the lines of an alert or a reminder."""
     alert = report.alert
-    is_late = report.state is State.BEGUN and wall_time >= alert.reported_at + LATE_S
+    is_late = report.state is State.BEGUN and (report.is_over or wall_time >= alert.reported_at + LATE_S)
     label = "Trouble" if report.state is State.BEGUN else "Reminder"
     lines = []
     if is_late:
@@ -79,11 +79,11 @@ def _all_clear(report: Report, wall_time: float) -> tuple[str, list[str]]:
     ended = alert.ended_at or wall_time
     duration = format_duration(ended - began)
     outcomes = _outcomes(report.endings, alert.sender)
-    summary = "; ".join(outcomes[:2]) + _more(len(outcomes) - 2)
+    summary = _cut("; ".join(outcomes[:2]), SUMMARY_MAX // 2, "...") + _more(len(outcomes) - 2)
     if report.others:
-        summary = f"{_cut(summary, SUMMARY_MAX // 2, '...')}; still open: {_headline(report.others, alert.sender)}"
+        summary += f"; still open: {_headline(report.others, alert.sender)}"
     else:
-        summary += f" (after {duration})"
+        summary += f"; it lasted {duration}"
     lines = [*outcomes, *(_INDENT + line for ending in report.endings for line in _all_names(ending.group)), ""]
     lines += [f"The trouble lasted {duration}, from {_clock(began)} to {_clock(ended)}.", ""]
     lines += _section("Still open:", (_headline([group], alert.sender) for group in report.others))

@@ -1,0 +1,155 @@
+"""The messages of written incidents, random histories with alerts, and whether the checker notices broken promises."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from fnmatch import fnmatch
+
+import pytest
+
+from gossipd.core.alerting import alerter, survey
+from gossipd.core.alerting.outbox import BACKLOG_MAX, LAST_RESORT_RETRY_S
+from gossipd.core.alerting.recovery import REBOOT_S, Outcome, Recovery
+from gossipd.core.alerting.survey import STARTUP_S
+from gossipd.core.alerts import sightings
+from gossipd.core.alerts.ledger import Ledger
+from tests.sim.histories import alerts
+from tests.sim.histories.alerts import AlertFleet
+from tests.sim.histories.checker import check_alerts, new_world, play_steps
+from tests.sim.histories.promises import Broken
+from tests.sim.test_scenarios import passing_run
+
+pytestmark = pytest.mark.slow
+
+START = "new a b c; wait 25; "  # The service web is on a and b, and db is on c.
+WEB_ON_A = ["Trouble: a: web is down: connection refused", "All clear: web is up on a; it lasted *"]
+DB = ["Trouble: db is unavailable; c: *", "All clear: db is available; *"]
+GROWN = ["Trouble: web is unavailable; *", "All clear: web is available; *b*; still open: a: web is down: *"]
+
+# Everything is repaired at the end of each history.
+INCIDENTS = {
+    "service a; wait 60; service b; wait 60; service b; wait 60": [WEB_ON_A[0], *GROWN, WEB_ON_A[1]],
+    "service a; wait 60; kill b; wait 60; start b; wait 60": [WEB_ON_A[0], *GROWN, WEB_ON_A[1]],
+    "service a; wait 60; drain a; wait 60; stop a; wait 60; start a; wait 60": WEB_ON_A,
+    "cut b c; wait 40": ["Trouble: db may be unavailable; a has lost contact with b and c; *", DB[1]],
+    "mail c; split c; wait 90": DB,
+    "mail a; cut c; wait 60": DB,
+    "mail *; cut c; wait 70; start c; wait 30; cut a b c": ["Trouble (late, already over): db is un*", DB[1]],
+    "mail *; flap c 6 50 130": ["Trouble (late*): db is unavailable; *", DB[1]],
+    "flap a 6 50 130": [*WEB_ON_A, f"{WEB_ON_A[0]}; this keeps happening", WEB_ON_A[1]],
+    "flap a 6 8 170": [f"{WEB_ON_A[0]}; this keeps happening", WEB_ON_A[1]],
+    "cut b; wait 60; forget a b; wait 30": ["Trouble: b: *", "All clear: b is no longer in the cluster; *"],
+    f"service a; wait 60; stop a; wait {REBOOT_S - 10}": WEB_ON_A,
+    f"service a; wait 60; stop a; wait {REBOOT_S + 30}": [WEB_ON_A[0], "All clear: web is no longer on a; *"],
+    "cut b; wait 28; service c; wait 9; service c; wait 60": ["Trouble: b: * is down", "All clear: b is back; *"],
+    "cut c; wait 60; start c; service c; wait 100": DB,
+    "cut c; wait 60; start c; service c; wait 300": [DB[0], "Trouble: db is unavailable; * refused; *", DB[1], DB[1]],
+    "service a; wait 10; kill a; wait 8; start a; wait 40": ["Trouble: a: web is down: *", WEB_ON_A[1]],
+    # Planned work
+    "drain a; wait 5; mail a; split a; wait 300; heal; wait 30": [],
+    "stop a; drain c; wait 5; cut c; wait 60": DB,
+    "drain a; wait 5; cut a; wait 300": [],
+    "drain c; wait 60": DB,
+    "drain c; wait 9; drain c; wait 60;" * 6: [],
+    "service a; wait 2; stop a; wait 9; start a; wait 40; service a; wait 9;" * 6: [],
+    f"new d; service d; wait {STARTUP_S - 5}": [],
+    f"new d; service d; wait {STARTUP_S + 10}": ["Trouble: d: web is down: *", "All clear: *"],
+    # Silences
+    "silence b 300 c; wait 2; cut c; restart a; restart b; new d; wait 200": [],
+    "silence b 100 c; wait 2; cut c; wait 110": DB,
+    "silence b 300 * web; service a; service b; cut c; wait 60": DB,
+    "silence b 300 b; service b; wait 60; service a; wait 60": [GROWN[0], "All clear: *"],
+    "silence c 900 b; wait 2; cut b; wait 60; stop a; wait 60": [GROWN[0], "All clear: *"],
+    "silence a 300; wait 2; cut b c; wait 200": [],
+    "service a; wait 60; silence b 9000; wait 60": WEB_ON_A,
+}
+
+
+def mails_of(history, remind_s=0.0):
+    fleet = AlertFleet(new_world(1), remind_s)
+    play_steps(fleet, history)
+    return [mail.document for mail in fleet.promises.mails]
+
+
+@pytest.mark.parametrize("history", INCIDENTS, ids=lambda history: history[:70])
+def test_the_subjects_of_an_incident(history):
+    subjects = [mail["summary"] for mail in mails_of(START + history)]
+    assert len(subjects) == len(INCIDENTS[history]) and all(map(fnmatch, subjects, INCIDENTS[history])), subjects
+
+
+def test_the_messages_have_the_clock_time_with_its_zone_and_the_duration(monkeypatch):
+    zone = time.struct_time((2027, 1, 15, 9, 0, 25, 4, 15, 0, "CET", 3600))
+    monkeypatch.setattr("gossipd.daemon.handlers.dispatch.alert_text.localtime", lambda _: zone)
+    begun, over = mails_of(START + "service a; wait 180")
+    assert "began 2027-01-15 09:00:25 CET" in begun["text"] and "on a, run:" in begun["text"]
+    assert "lasted 3m" in over["text"] and (begun["ended"], over["ended"][:18]) == (None, "2027-01-15T08:03:2")
+
+
+def test_the_last_member_reports_only_its_own_outage_and_its_end():
+    mails = mails_of("new a b; wait 25; leave b; wait 900; service a; wait 60; service a; wait 300")
+    assert [mail["state"] for mail in mails] == ["begun", "over"] and "it lasted 1m" in mails[1]["summary"]
+
+
+def test_a_member_beyond_the_keepers_retries_too():
+    history = f"new a b c d e f g; wait 25; mail *; cut g; wait 200; mail a b c d e; wait {LAST_RESORT_RETRY_S}"
+    assert mails_of(history)[0]["summary"].startswith("Trouble (late): g: ")
+
+
+def test_reminders_survive_their_sender_and_pause_during_a_silence():
+    mails = mails_of(START + "service c; wait 150; stop a; wait 110; silence b 900; wait 300", remind_s=100)
+    assert [mail["state"] for mail in mails] == ["begun", "reminder", "reminder", "over"]
+    assert len({mail["id"] for mail in mails}) == 1
+
+
+@pytest.mark.parametrize(("count", "sent"), [(BACKLOG_MAX, BACKLOG_MAX), (BACKLOG_MAX + 1, 1)])
+def test_a_long_backlog_becomes_one_alert(count, sent):
+    outages = "".join(f"service {name}; wait 60; service {name};" for name in "abcd"[:count])
+    begun = [mail for mail in mails_of(f"new a b c d; wait 25; mail *; {outages}") if mail["state"] == "begun"]
+    assert (len(begun), sum(len(mail["groups"]) for mail in begun)) == (sent, count)
+
+
+def test_a_trouble_that_begins_and_ends_during_a_slow_run_is_not_lost(monkeypatch):
+    monkeypatch.setattr(alerts, "SCRIPT_S", 70.0)
+    mails = mails_of(START + f"service a; wait 40; service c; wait {35 + alerter.RECORD_S}; service c; wait 900")
+    assert sum(mail["summary"].startswith("Trouble (late, already over): db ") for mail in mails) == 1
+
+
+def test_a_member_that_loses_many_follows_a_few_and_counts_all(monkeypatch):
+    monkeypatch.setattr(survey, "LOST_MAX", 2)
+    monkeypatch.setattr("gossipd.core.alerting.reports.LOST_MAX", 2)
+    (group,) = mails_of("new a b c d e f; wait 25; cut b c d e f; wait 60")[0]["groups"]
+    assert group["members"] == ["b", "c"] and "b, c, d and 2 more" in group["reason"]
+
+
+@pytest.mark.parametrize(
+    ("seed", "history"),
+    [
+        (3, "new a b c d; wait 60; kill c; wait 35; skip 100; wait 70"),
+        (151, "new a b c d e; wait 5; split a b; wait 45; split b c e; wait 35"),
+        (335, "new a; flap a 6 50 130"),
+    ],
+)
+def test_the_histories_of_known_faults(seed, history):
+    assert check_alerts(history, seed)["7 ends"]
+
+
+def test_random_histories_keep_the_promises():
+    counts = sum((passing_run("alerts", seed=seed).counts for seed in range(1, 61)), Counter())
+    assert {what[0] for what in counts if "except" not in what} == set("6789")
+
+
+@pytest.mark.parametrize(
+    ("promise", "history", "patch"),
+    [
+        ("6 true", "service a; wait 60; cut a; wait 90", (Recovery, "_member_outcome", lambda *_: Outcome.RECOVERED)),
+        ("7 delivered", "mail *; cut c; wait 90", (Ledger, "unsent", lambda _: [])),
+        ("8 in time", "cut b c; wait 90", (survey.Survey, "_with_lost_members", lambda _, troubles: troubles)),
+        ("9 recurring", "wait 60; flap a 6 50 130", (sightings, "PAUSE_MAX_S", 120.0)),
+        ("9 recurring", "wait 60; flap a 6 8 170", (sightings, "PAUSE_MAX_S", 120.0)),
+    ],
+)
+def test_the_checker_notices_a_broken_promise(monkeypatch, promise, history, patch):
+    monkeypatch.setattr(*patch)
+    with pytest.raises(Broken, match=promise):
+        check_alerts(START + history)
