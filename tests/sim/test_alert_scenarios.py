@@ -96,6 +96,14 @@ def test_a_member_beyond_the_keepers_retries_too():
     assert mails_of(history)[0]["summary"].startswith("Trouble (late): g: ")
 
 
+@pytest.mark.parametrize("seed", range(1, 9))
+def test_a_crash_loop_is_one_alert_that_ends_soon_after_it(seed):
+    fleet = AlertFleet(new_world(seed))
+    play_steps(fleet, "new a b c d e; wait 25;" + "kill c; wait 2; start c; wait 5;" * 12)
+    _, over = fleet.promises.mails
+    assert over.at < sightings.RELAPSE_QUIET_S
+
+
 def test_reminders_survive_their_sender_and_pause_during_a_silence():
     mails = mails_of(START + "service c; wait 150; stop a; wait 110; silence b 900; wait 300", remind_s=100)
     assert [mail["state"] for mail in mails] == ["begun", "reminder", "reminder", "over"]
@@ -112,7 +120,7 @@ def test_a_long_backlog_becomes_one_alert(count, sent):
 def test_a_trouble_that_begins_and_ends_during_a_slow_run_is_not_lost(monkeypatch):
     monkeypatch.setattr(alerts, "SCRIPT_S", 70.0)
     mails = mails_of(START + f"service a; wait 40; service c; wait {35 + alerter.RECORD_S}; service c; wait 900")
-    assert sum(mail["summary"].startswith("Trouble (late, already over): db ") for mail in mails) == 1
+    assert sum(fnmatch(mail["summary"], "Trouble (late*): db *") for mail in mails) == 1
 
 
 def test_a_member_that_loses_many_follows_a_few_and_counts_all(monkeypatch):
@@ -127,6 +135,7 @@ def test_a_member_that_loses_many_follows_a_few_and_counts_all(monkeypatch):
     [
         (3, "new a b c d; wait 60; kill c; wait 35; skip 100; wait 70"),
         (151, "new a b c d e; wait 5; split a b; wait 45; split b c e; wait 35"),
+        (100882, "new a b c d e f g h i j k l; wait 5; service e; wait 45; flap f 6 50 20"),
         (335, "new a; flap a 6 50 130"),
     ],
 )

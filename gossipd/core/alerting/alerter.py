@@ -95,7 +95,9 @@ class Alerter:
         self._members_version = self._node.members_version
         self._survey.observe(troubles, now)
         self.outbox.review(now, wall_time)
-        self._due_since = min(self._due_since, now) if self.outbox.due else inf
+        # The time that this node has waited with one trouble does not count towards its turn for a later one.
+        began = min((seen.since for seen in self.outbox.due), default=inf)
+        self._due_since = max(min(self._due_since, now), began + self.outbox.after_s)
         self._work_since = min(self._work_since, now) if self.outbox.has_work() else inf
         is_blocked = self._phase is Phase.RUNNING or self._deferred_since < inf
         if is_blocked and now >= self._due_since + self._wait_for_turn_s() + RECORD_S:
@@ -140,7 +142,7 @@ class Alerter:
                 self._keepers.exchange(now, out)
             case Phase.IDLE:
                 return self._review(now, out)
-            case Phase.ASKING if self.outbox.has_work() and not self._defers(now):
+            case Phase.ASKING if self._is_own_turn(now) and not self._defers(now):
                 self._enter(Phase.TESTING)
                 return self._test_of(self.outbox.members_to_test())
             case Phase.TESTING if report := self.outbox.next_report():
@@ -160,7 +162,8 @@ class Alerter:
             self._keepers.is_failing = False
             self.retry_soon()
             return False
-        if now < self._next_attempt:
+        is_rejoining = self._survey.lost and now < self._survey.started_at + TURN_S
+        if now < self._next_attempt or is_rejoining:
             return False
         if due := self.outbox.due:
             is_young = now < min(seen.since for seen in due) + SUSPICION_WAIT_S
@@ -172,7 +175,7 @@ class Alerter:
         if self._survey.lost:
             return 0.0
         rank = self._keepers.rank()
-        is_last_resort = rank >= KEEPERS or (self._survey.own_causes and len(self._known_keepers) > 1)
+        is_last_resort = rank >= KEEPERS or (self._survey.own_causes and len(self._keepers.live_names()) > 1)
         return TURN_S * (rank + KEEPERS if is_last_resort else rank)
 
     def _has_doubts(self, now: float) -> bool:

@@ -12,7 +12,7 @@ from gossipd.core.alerting.reports import Described, Report, State, describe, se
 from gossipd.core.alerting.survey import Survey
 from gossipd.core.alerts.ledger import Alert, Ledger, Reported
 from gossipd.core.alerts.sightings import QUIET_S, Sighting
-from gossipd.core.alerts.subjects import FAILURE, LOST, Subject, subject
+from gossipd.core.alerts.subjects import FAILURE, LOST, Subject, member_topics, subject
 from gossipd.model.incidents import GAP_MAX_S
 from gossipd.model.troubles import TroubleCause
 
@@ -185,8 +185,13 @@ class Outbox:
             return None
         rest = [seen for seen in self._sightings.present(self._now) if seen.topic.subject not in alert.subjects]
         if not is_over:
-            shown = {(group.cause, name, *group.services) for group, _ in groups for name in group.members}
-            rest = [one for one in rest if (one.trouble.cause, one.topic.member, *one.trouble.services) not in shown]
+            shown = {
+                (group.cause, topic)
+                for group, _ in groups
+                for name in group.members
+                for topic in member_topics(name, group.cause, group.services)
+            }
+            rest = [seen for seen in rest if (seen.trouble.cause, seen.topic) not in shown]
         services = services_of(self._survey, (name for one in groups for name in one.group.members))
         available = {name: serving for name in services if (serving := self._survey.serving(name))}
         quiet_s = max((seen.quiet_s for seen in sightings if seen.is_recurring), default=0.0)

@@ -76,11 +76,7 @@ class Recovery:
         if self._now < survey.started_at + SETTLE_S:
             return set()
         ended = {key for key in alert.subjects if survey.sightings.is_over(key, self._now)}
-        # A trouble that recurs will bring its other subjects back too.
-        lasting = survey.sightings.of(alert.subjects - ended) if ended else ()
-        recurring = {seen.topic.service or seen.topic.member for seen in lasting if seen.is_recurring}
-        topics = [seen.topic for seen in survey.sightings.of(ended)]
-        ended -= {topic.subject for topic in topics if topic.service in recurring or topic.member in recurring}
+        ended -= self._expected_again(alert, ended)
         if self._now < survey.sees_cluster_since + SETTLE_S:
             ended &= {topic.subject for group in alert.groups for topic in self._local_topics(group)}
         for group in alert.groups if ended else ():
@@ -96,6 +92,18 @@ class Recovery:
             return ended if self.endings(alert) else set()
         outdated = ended | alert.subjects.intersection(self._not_restarted(alert))
         return ended if outdated == alert.subjects else outdated
+
+    def _expected_again(self, alert: Alert, ended: set[Subject]) -> set[Subject]:
+        """Return those of the `ended` subjects that a recurring trouble of the alert will bring back."""
+        sightings = self._survey.sightings
+        lasting = sightings.of(alert.subjects - ended) if ended else ()
+        topics = [seen.topic for seen in lasting if seen.is_recurring or seen.trouble.cause is TroubleCause.FLAPPING]
+        services = {topic.service for topic in topics if topic.service}
+        members = {topic.member for topic in topics if topic.aspect in REACHABILITY}
+        related = (
+            seen for seen in sightings.of(ended) if seen.topic.service in services or members.issuperset(seen.members)
+        )
+        return {seen.topic.subject for seen in related}
 
     def _local_topics(self, group: Reported) -> Iterator[Topic]:
         """Yield the topics whose end this node can see without the others."""

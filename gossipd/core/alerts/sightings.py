@@ -166,7 +166,10 @@ class Sightings:
         return due + [seen for seen in pausing if members.issuperset(seen.trouble.members)]
 
     def _waiting_since(self, seen: Sighting) -> float:
-        """Return when the wait for an alert began. Brief failures of a member whose contact is reported are no news."""
-        if seen.topic.aspect == FAILURE and subject(seen.topic.member) in self._reported:
+        """Return when the wait for an alert began.
+
+        Brief failures of a member whose contact is reported are no news, and neither are their effects.
+        """
+        if all(subject(name) in self._reported and subject(name, FAILURE) in self._sightings for name in seen.members):
             return seen.began if seen.ended is None else inf
         return seen.since

@@ -171,7 +171,11 @@ class AlertPromises(Promises):
     def _is_told(self, episode):
         """Return True if an alert names the fact, and had no all-clear before it began."""
         cleared = {mail.document["id"] for mail in self._sent("over") if mail.at < episode.began + SPREAD_S}
-        return any(episode.fact in mail.facts and mail.document["id"] not in cleared for mail in self._sent("begun"))
+        told = {fact for mail in self._sent("begun") if mail.document["id"] not in cleared for fact in mail.facts}
+        kind, name = episode.fact
+        if kind == "instance" and {("member", name), ("outage", self._model.machines[name].service)} <= told:
+            return True  # An open alert says that the service is out because of this machine.
+        return episode.fact in told
 
     def check_after_calm(self):
         running = set(self._model.running())

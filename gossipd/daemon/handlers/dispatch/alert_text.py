@@ -10,6 +10,7 @@ from time import localtime, strftime
 from gossipd.core.alerting.recovery import Ending, Outcome
 from gossipd.core.alerting.reports import Described, Report, State, with_observer
 from gossipd.core.alerts.ledger import Alert, Reported
+from gossipd.core.alerts.sightings import QUIET_S
 from gossipd.core.events import TroubleEvent
 from gossipd.model.troubles import NAMES_SHOWN, TroubleCause, first_few, traits_of
 from gossipd.text import format_duration, printable, rfc3339
@@ -17,7 +18,7 @@ from gossipd.text import format_duration, printable, rfc3339
 SUMMARY_MAX = 200  # The characters of a summary, which must fit the subject of a mail.
 TEXT_MAX = 30_000  # The characters of a text. The kernel rejects a variable of more than 128 KiB.
 NAMES_WIDTH = 100  # A long list of names is broken into lines of this length.
-LATE_S = 20.0  # An alert that is sent this long after it was due says so.
+LATE_S = 20.0  # An alert that is sent this long after it was due says so, and sooner if a part of it is over.
 _INDENT = "    "
 
 
@@ -45,7 +46,8 @@ def trial_events(id: str, node: str, cluster: str, wall_time: float) -> list[Tro
 def _alert(report: Report, wall_time: float) -> tuple[str, list[str]]:
     """Return the summary and the lines of an alert or a reminder."""
     alert = report.alert
-    is_late = report.state is State.BEGUN and (report.is_over or wall_time >= alert.reported_at + LATE_S)
+    late_s = QUIET_S if report.endings else LATE_S
+    is_late = report.state is State.BEGUN and (report.is_over or wall_time >= alert.reported_at + late_s)
     label = "Trouble" if report.state is State.BEGUN else "Reminder"
     lines = []
     if is_late:

@@ -46,6 +46,13 @@ def timeline(*spans):
         ([(0, 31, "down", "a")], [30, -31 - QUIET_S]),
         ([(0, 90, "down", "a"), (20, 99, "crash", "b")], [30, -109]),
         ([(0, 90, "down", "a"), (20, 33, "service", "b")], [30, -100]),
+        (
+            [
+                (0, 150, "flapping", "a"),
+                *((n, n + 2, why, "a") for n in range(40, 99, 7) for why in ("crash", "outage")),
+            ],
+            [30, -160],
+        ),
         ([(0, 20, "service", "a"), (20, 90, "down", "a")], [30, -100]),
         ([(n, n + 50, "service", "a") for n in (0, 100, 300, 600)], [30, -60, 130, -650 - 1.5 * 250]),
         ([(n, n + 50, "service", "a") for n in (0, 100)], [30, -60, 130, -150 - RELAPSE_QUIET_S]),
