@@ -82,8 +82,14 @@ def test_the_journal_has_the_fields_that_the_page_names(web1):
     fields = re.findall(
         r"^\| `(\w+)` \|", section_of("reference/gossipd-troubles.7.md", "Journal fields"), re.MULTILINE
     )
-    assert {"GOSSIPD_EVENT", "GOSSIPD_MEMBER", "GOSSIPD_REASON"} <= set(fields) <= set(entry)
+    assert {"GOSSIPD_EVENT", "GOSSIPD_MEMBER", "GOSSIPD_REASON"} <= set(fields) <= {*entry, "GOSSIPD_SERVICES"}
     assert entry["GOSSIPD_MEMBER"] == "web2" and entry["GOSSIPD_REASON"].startswith("declared dead by ")
+
+
+def test_the_history_shows_when_a_service_went_down_and_came_back(web1):
+    for value, text in ("80:down:refused", "shop is down"), ("80", "shop is up"):
+        web1.run(f"gossipctl tags set service:shop={value}")
+        web1.wait(f"gossipctl events --since yesterday | grep '{text}'", SOON_S)
 
 
 def test_after_a_reboot_the_failure_is_still_known(web1):

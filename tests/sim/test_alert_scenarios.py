@@ -136,6 +136,7 @@ def test_a_member_that_loses_many_follows_a_few_and_counts_all(monkeypatch):
         (3, "new a b c d; wait 60; kill c; wait 35; skip 100; wait 70"),
         (151, "new a b c d e; wait 5; split a b; wait 45; split b c e; wait 35"),
         (100882, "new a b c d e f g h i j k l; wait 5; service e; wait 45; flap f 6 50 20"),
+        (200556, "new a b c; wait 15; cut a c; wait 35; start c; wait 0.3; service c; wait 15; restart c; wait 60"),
         (335, "new a; flap a 6 50 130"),
     ],
 )

@@ -57,8 +57,9 @@ class Survey:
         troubles = self._with_lost_members(troubles)
         own = [one for one in troubles if not one.members]
         self.own_causes = [one.cause for one in own]
-        if node.isolated_since is not None or is_hidden:
-            troubles += self._withheld_outages()
+        doubtful = [member.name for member in node.doubtful_failures(now)] if node.isolated_since is None else []
+        if node.isolated_since is not None or is_hidden or doubtful:
+            troubles += self._withheld_outages([*self.lost, *doubtful])
         public = (_public_form(one, node.name) for one in troubles)
         topics = {topic: one for one in public for topic in topics_of(one, node.departures.failed)}
         self.sightings.observe(topics, self._is_held, now)
@@ -128,8 +129,8 @@ class Survey:
             return [*rest, replace(alone, cause=TroubleCause.ISOLATED, members=tuple(self.lost[:LOST_MAX]))]
         return rest if any(one.status == "left" for one in node.departures) else troubles
 
-    def _withheld_outages(self) -> list[Trouble]:
-        """Return the outages that `status` leaves out while no member responds, unless this node is at fault."""
+    def _withheld_outages(self, doubtful: list[str]) -> list[Trouble]:
+        """Return the outages that `status` leaves out while in doubt, if they hold even with `doubtful` alive."""
         if any(traits_of(cause).hides_cluster for cause in self.own_causes):
             return []
 
@@ -137,9 +138,7 @@ class Survey:
             return self._now if instance.member.status == "alive" else instance.member.since
 
         troubles = service_troubles(self.catalog(), self.node.name, {}, since, sees_cluster=True)
-        announced = (
-            one for member in filter(None, map(self.member, self.lost)) for one in decode_services(member.meta)
-        )
+        announced = (one for member in filter(None, map(self.member, doubtful)) for one in decode_services(member.meta))
         maybe_up = {one.service for one in announced if one.state is ServiceState.UP}
         return [one for one in troubles if one.cause is TroubleCause.OUTAGE and maybe_up.isdisjoint(one.services)]
 

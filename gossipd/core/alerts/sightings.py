@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from math import inf
 
 from gossipd.core.alerts.subjects import FAILURE, Subject, Topic, subject
-from gossipd.model.troubles import Trouble
+from gossipd.model.troubles import Trouble, TroubleCause, traits_of
 
 QUIET_S = 10.0
 """A subject is over when it has been absent for this long."""
@@ -27,6 +27,8 @@ RELAPSE_QUIET_S = 300.0
 """A subject that has returned after its alert had ended must be absent for at least this long."""
 BRIEF_S = 10.0
 """A service that has been down for less than this may be restarting, and stays out of an alert about other members."""
+REJOIN_S = 5.0
+"""When a member that was out of reach shows life, its alert waits this long, once. A rejoin looks like other faults."""
 AGREEMENT_S = 30.0
 """After another member has found a subject to be over, this node has this long to find that too."""
 
@@ -43,6 +45,7 @@ class Sighting:
     episodes: int = 1
     longest_pause_s: float = 0.0
     is_held: bool = False  # Planned work or a silence keeps it out of alerts for now.
+    revived_at: float | None = None  # When its member first showed life again.
     cleared_in: float = inf  # The number of the first episode after which its alert has ended.
 
     @property
@@ -107,6 +110,8 @@ class Sightings:
                 seen.episodes += 1
                 seen.began = began
                 seen.ended = None
+            if seen.revived_at is None and _shows_life(seen.trouble.cause, trouble.cause):
+                seen.revived_at = now
             seen.trouble = trouble
             seen.is_held = is_held_now
 
@@ -158,6 +163,9 @@ class Sightings:
         due = [seen for seen in new if seen.is_present(now)]
         if not any(now >= self._waiting_since(seen) + after_s for seen in due):
             return []
+        revived = [seen.revived_at for seen in due if seen.revived_at is not None]
+        if revived and now < min(revived) + REJOIN_S:
+            return []
         brief_s = min(after_s, BRIEF_S)
         serious = (seen for seen in due if not seen.topic.service or now >= seen.since + brief_s)
         members = {name for seen in serious for name in seen.members}
@@ -173,3 +181,9 @@ class Sightings:
         if all(subject(name) in self._reported and subject(name, FAILURE) in self._sightings for name in seen.members):
             return seen.began if seen.ended is None else inf
         return seen.since
+
+
+def _shows_life(before: TroubleCause, after: TroubleCause) -> bool:
+    if after is TroubleCause.ISOLATED:
+        return False
+    return before is TroubleCause.ISOLATED or (traits_of(before).may_be_gone and not traits_of(after).may_be_gone)

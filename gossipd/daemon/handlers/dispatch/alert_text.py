@@ -108,7 +108,7 @@ def _outcomes(endings: Sequence[Ending], sender: str) -> list[str]:
     """Return sentences that say how troubles have ended, with those about outages first."""
     back, removed = _by_outcome({name: how for ending in endings for name, how in ending.services.items()})
     sentences = [
-        *_sentence(back, "is available", "are available"),
+        *_sentence(sorted(back), "is available", "are available"),
         *_sentence(removed, "has been removed", "have been removed"),
     ]
     for ending in endings:

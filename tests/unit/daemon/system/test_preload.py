@@ -22,7 +22,6 @@ ALLOWED_LATE_IMPORTS = {
     ("gossipd.daemon.app", "gossipd.daemon.dns.server"),
     ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_signers"),
     ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_templates"),
-    ("gossipd.daemon.settings.check", "gossipd.daemon.system.sandbox"),
     ("gossipd.daemon.system.systemd", "sdnotify"),
     ("gossipd.render.validation", "gossipd.render.environment"),
     ("gossipd.render.validation", "gossipd.render.template"),
