@@ -5,10 +5,12 @@ from __future__ import annotations
 import time
 from collections import Counter
 from fnmatch import fnmatch
+from math import inf
 
 import pytest
 
 from gossipd.core.alerting import alerter, survey
+from gossipd.core.alerting.keepers import Keepers
 from gossipd.core.alerting.outbox import BACKLOG_MAX, LAST_RESORT_RETRY_S
 from gossipd.core.alerting.recovery import REBOOT_S, Outcome, Recovery
 from gossipd.core.alerting.survey import STARTUP_S
@@ -39,6 +41,13 @@ INCIDENTS = {
     "mail *; flap c 6 50 130": ["Trouble (late*): db is unavailable; *", DB[1]],
     "flap a 6 50 130": [*WEB_ON_A, f"{WEB_ON_A[0]}; this keeps happening", WEB_ON_A[1]],
     "flap a 6 8 170": [f"{WEB_ON_A[0]}; this keeps happening", WEB_ON_A[1]],
+    "flap c 6 15 285": [DB[0], "All clear: *; it lasted 25m1?s"],
+    "service a; service c; wait 60; service a; wait 99; service a; wait 60": [
+        DB[0],
+        f"{WEB_ON_A[0]}; this keeps happening",
+        "All clear: *; still open: a: web is down: *, but not at the moment",
+        WEB_ON_A[1],
+    ],
     "cut b; wait 60; forget a b; wait 30": ["Trouble: b: *", "All clear: b is no longer in the cluster; *"],
     f"service a; wait 60; stop a; wait {REBOOT_S - 10}": WEB_ON_A,
     f"service a; wait 60; stop a; wait {REBOOT_S + 30}": [WEB_ON_A[0], "All clear: web is no longer on a; *"],
@@ -117,10 +126,32 @@ def test_a_long_backlog_becomes_one_alert(count, sent):
     assert (len(begun), sum(len(mail["groups"]) for mail in begun)) == (sent, count)
 
 
-def test_a_trouble_that_begins_and_ends_during_a_slow_run_is_not_lost(monkeypatch):
-    monkeypatch.setattr(alerts, "SCRIPT_S", 70.0)
+@pytest.mark.parametrize("script_s", [70.0, 200.0])
+def test_a_trouble_that_begins_and_ends_during_a_slow_run_is_sent_once(monkeypatch, script_s):
+    monkeypatch.setattr(alerts, "SCRIPT_S", script_s)
     mails = mails_of(START + f"service a; wait 40; service c; wait {35 + alerter.RECORD_S}; service c; wait 900")
     assert sum(fnmatch(mail["summary"], "Trouble (late*): db *") for mail in mails) == 1
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "limit_s"), [("is_another_busy", alerter.DEFER_MAX_S), ("is_unanswered", alerter.UNANSWERED_WAIT_S)]
+)
+def test_a_member_waits_only_so_long_for_the_others(monkeypatch, obstacle, limit_s):
+    def first_mail_at():
+        fleet = AlertFleet(new_world(1))
+        fleet.promises.silent_until = inf  # The alert is meant to be late.
+        for step in (START + f"service c; wait {limit_s + 60}").split("; "):
+            fleet.apply(step)
+        return fleet.promises.mails[0].at
+
+    unhindered = first_mail_at()
+    monkeypatch.setattr(Keepers, obstacle, lambda _: True)
+    assert limit_s <= first_mail_at() - unhindered <= limit_s + 2 * alerter.TURN_S
+
+
+def test_a_reboot_before_a_late_delivery_does_not_add_to_the_duration():
+    history = "mail *; service b; wait 70; service b; wait 200; stop b; wait 20; start b; wait 100"
+    assert mails_of(START + history)[-1]["summary"].endswith("it lasted 1m10s")
 
 
 def test_a_member_that_loses_many_follows_a_few_and_counts_all(monkeypatch):

@@ -14,20 +14,14 @@ from gossipd.core.serf.silences.silencer import SYNCS_AT_ONCE, SYNCS_PER_JOIN, S
 from gossipd.core.serf.silences.table import KEEP_S, TOLERANCE_S
 from gossipd.errors import CommandError
 from gossipd.model.silences import ACTIVE_MAX, AUTHOR_BYTES_MAX, LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX, Silence
+from tests.sim.faults import new_cluster
 from tests.sim.recorders import restart_from_disk, write_snapshot
-from tests.sim.world import World
 
 HOUR = AddSilence(3600.0, "new disk", member="n1")
 
 
 def cluster(size=3, seed=1):
-    world = World(seed, snapshot=b"")
-    for number in range(size):
-        world.add(f"n{number}")
-        if number:
-            world.join(f"n{number}", "n0")
-    world.run_for(5.0)
-    return world
+    return new_cluster(seed, size, snapshot=b"", keys=(), cluster="")
 
 
 def ask(world, command):

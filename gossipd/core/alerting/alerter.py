@@ -32,7 +32,6 @@ from gossipd.core.commands import CheckPaths
 from gossipd.core.diagnosis.diagnosis import UNUSUAL_MAX
 from gossipd.core.effects import Effect
 from gossipd.core.node import Node
-from gossipd.core.swim.table import SUSPECT
 from gossipd.model.troubles import Trouble, traits_of
 
 POLL_S = 1.0  # The troubles are read this often while they or the members change.
@@ -73,6 +72,7 @@ class Alerter:
         self._work_since = inf
         self._due_since = inf  # Since when a new alert has been due.
         self._deferred_since = inf
+        self._deliveries: set[tuple[str, int]] = set()  # The sent alerts, as of the last time that this node deferred.
         self._next_attempt = -inf
         self._retry_at = -inf
         self._retry_s = RETRY_MIN_S
@@ -95,10 +95,7 @@ class Alerter:
         self._members_version = self._node.members_version
         self._survey.observe(troubles, now)
         self.outbox.review(now, wall_time)
-        # The time that this node has waited with one trouble does not count towards its turn for a later one.
-        began = min((seen.since for seen in self.outbox.due), default=inf)
-        self._due_since = max(min(self._due_since, now), began + self.outbox.after_s)
-        self._work_since = min(self._work_since, now) if self.outbox.has_work() else inf
+        self._follow_work(now)
         is_blocked = self._phase is Phase.RUNNING or self._deferred_since < inf
         if is_blocked and now >= self._due_since + self._wait_for_turn_s() + RECORD_S:
             self.outbox.record()
@@ -127,6 +124,18 @@ class Alerter:
         """End the pause after a failed run, because the script may work now."""
         self._retry_at = -inf
         self._retry_s = RETRY_MIN_S
+
+    def _follow_work(self, now: float) -> None:
+        """Note since when there has been work. Without any, forget the earlier attempts."""
+        # The time that this node has waited with one trouble does not count towards its turn for a later one.
+        began = min((seen.since for seen in self.outbox.due), default=inf)
+        self._due_since = max(min(self._due_since, now), began + self.outbox.after_s)
+        if self.outbox.has_work():
+            self._work_since = min(self._work_since, now)
+        else:
+            self._work_since = self._deferred_since = inf
+            self._keepers.is_failing = False
+            self.retry_soon()
 
     def _is_waiting(self, now: float) -> bool:
         return self._is_driver_busy or self._keepers.is_waiting(now)
@@ -157,17 +166,12 @@ class Alerter:
 
     def _is_own_turn(self, now: float) -> bool:
         """Return True if there is work, and the candidates before this one have had their time."""
-        if self._work_since == inf:
-            self._deferred_since = inf
-            self._keepers.is_failing = False
-            self.retry_soon()
-            return False
         is_rejoining = self._survey.lost and now < self._survey.started_at + TURN_S
-        if now < self._next_attempt or is_rejoining:
+        if self._work_since == inf or now < self._next_attempt or is_rejoining:
             return False
         if due := self.outbox.due:
             is_young = now < min(seen.since for seen in due) + SUSPICION_WAIT_S
-            return now >= self._due_since + self._wait_for_turn_s() and not (is_young and self._has_doubts(now))
+            return now >= self._due_since + self._wait_for_turn_s() and not (is_young and self._survey.has_doubts())
         wait_s = 0.0 if self.outbox.has_own_work() else TURN_S + self._wait_for_turn_s()
         return now >= max(self._work_since + wait_s, self._retry_at)
 
@@ -177,11 +181,6 @@ class Alerter:
         rank = self._keepers.rank()
         is_last_resort = rank >= KEEPERS or (self._survey.own_causes and len(self._keepers.live_names()) > 1)
         return TURN_S * (rank + KEEPERS if is_last_resort else rank)
-
-    def _has_doubts(self, now: float) -> bool:
-        node = self._node
-        is_unclear = node.doubtful_failures(now) and node.isolated_since is None
-        return not self._survey.lost and bool(is_unclear or any(one.state == SUSPECT for one in node.members()))
 
     def _defers(self, now: float) -> bool:
         """Return True if this node leaves the work to others for now, and set the time of its next attempt."""
@@ -196,7 +195,11 @@ class Alerter:
         else:
             self._deferred_since = inf
             return False
-        self._deferred_since = min(self._deferred_since, now)
+        # A member that works through a backlog is not stuck, so each delivery restarts the wait.
+        deliveries = {(alert.id, alert.reported_at) for alert in self.ledger.alerts.values() if alert.is_sent}
+        has_progress = keepers.is_another_busy() and deliveries != self._deliveries
+        self._deliveries = deliveries
+        self._deferred_since = now if has_progress else min(self._deferred_since, now)
         self._next_attempt = now + TURN_S * (1 + keepers.rank())
         return now < self._deferred_since + patience_s
 

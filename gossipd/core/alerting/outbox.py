@@ -128,8 +128,7 @@ class Outbox:
         for id, ended in self._ended.items():
             alert = self._ledger.alerts[id]
             if ended == alert.subjects:
-                ended_at = self._end_of(alert)
-                if ended_at > alert.ended_at + QUIET_S:
+                if (ended_at := self._end_of(alert)) != alert.ended_at:
                     self._ledger.put(replace(alert, ended_at=ended_at))
             elif alert.is_sent:
                 self._ledger.end(alert, ended)
@@ -139,8 +138,12 @@ class Outbox:
         ends = [seen.ended for seen in self._sightings.of(alert.subjects) if seen.ended is not None]
         if not ends:
             return alert.ended_at or int(self._wall_time)
+        wall_offset_s = self._wall_time - self._now
+        if wall_offset_s + max(ends) <= alert.ended_at + QUIET_S:
+            return alert.ended_at
+        # The trouble of a member that stops is out of sight from then on, but has ended only with its return.
         members = filter(None, (self._survey.member(name) for group in alert.groups for name in group.members))
-        return int(self._wall_time - self._now + max(ends + [member.since for member in members]))
+        return int(wall_offset_s + max(ends + [member.since for member in members]))
 
     def _summarize_backlog(self) -> None:
         backlog = self._ledger.unsent()

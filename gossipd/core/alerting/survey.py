@@ -14,7 +14,7 @@ from gossipd.core.alerts.subjects import REACHABILITY, Topic, subject, topics_of
 from gossipd.core.node import Node
 from gossipd.core.serf.tags import decode_services, decode_tags
 from gossipd.core.services.troubles import service_troubles
-from gossipd.core.swim.table import Member
+from gossipd.core.swim.table import SUSPECT, Member
 from gossipd.model.services.catalog import Catalog, Instance
 from gossipd.model.services.tags import DRAIN_ALL, YES, ServiceState, has_drain
 from gossipd.model.silences import Silence
@@ -34,6 +34,7 @@ class Survey:
         self.sightings = Sightings()
         self.own_causes: list[TroubleCause] = []  # Those of the troubles with this machine, other than `lost`.
         self.lost: list[str] = []  # The other members, if none of them responds.
+        self._doubtful: list[str] = []  # The failed members that may be alive, unless this node is isolated.
         self.started_at = now
         self.sees_cluster_since = inf
         self._now = now
@@ -57,9 +58,9 @@ class Survey:
         troubles = self._with_lost_members(troubles)
         own = [one for one in troubles if not one.members]
         self.own_causes = [one.cause for one in own]
-        doubtful = [member.name for member in node.doubtful_failures(now)] if node.isolated_since is None else []
-        if node.isolated_since is not None or is_hidden or doubtful:
-            troubles += self._withheld_outages([*self.lost, *doubtful])
+        self._doubtful = [one.name for one in node.doubtful_failures(now)] if node.isolated_since is None else []
+        if node.isolated_since is not None or is_hidden or self._doubtful:
+            troubles += self._withheld_outages([*self.lost, *self._doubtful])
         public = (_public_form(one, node.name) for one in troubles)
         topics = {topic: one for one in public for topic in topics_of(one, node.departures.failed)}
         self.sightings.observe(topics, self._is_held, now)
@@ -70,6 +71,10 @@ class Survey:
 
     def is_changing(self) -> bool:
         return bool(self._came_up) or self.sightings.is_changing(self._now)
+
+    def has_doubts(self) -> bool:
+        """Return True if it will soon be clearer which members have failed."""
+        return not self.lost and bool(self._doubtful or any(one.state == SUSPECT for one in self.node.members()))
 
     # Members and services
 

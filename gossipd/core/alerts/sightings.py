@@ -31,6 +31,8 @@ REJOIN_S = 5.0
 """When a member that was out of reach shows life, its alert waits this long, once. A rejoin looks like other faults."""
 AGREEMENT_S = 30.0
 """After another member has found a subject to be over, this node has this long to find that too."""
+KEPT_S = 60.0
+"""A subject that is over is kept for at least this long, so that its all-clear can say when it ended."""
 
 
 @dataclass(slots=True)
@@ -99,7 +101,7 @@ class Sightings:
                     waiting_since[seen.topic.member] = min(seen.began, now)
                 if now >= seen.began + PAUSE_MAX_S:
                     self._sightings[key] = Sighting(seen.topic, seen.trouble, seen.began, seen.began, now)
-            elif now >= seen.ended + PAUSE_MAX_S and seen.is_over(now):
+            elif now >= seen.ended + PAUSE_MAX_S and seen.is_over(now - KEPT_S):
                 del self._sightings[key]
         for topic, trouble in troubles.items():
             is_held_now = is_held(topic, trouble)  # This may depend on the previous sighting.
