@@ -57,6 +57,7 @@ INCIDENTS = {
     "service a; wait 10; kill a; wait 8; start a; wait 40": ["Trouble: a: web is down: *", WEB_ON_A[1]],
     # Planned work
     "drain a; wait 5; mail a; split a; wait 300; heal; wait 30": [],
+    "drain a; wait 5; mail a; cut b c; wait 90": ["Trouble (late*): db, web may be unavailable; *", "All clear: *"],
     "stop a; drain c; wait 5; cut c; wait 60": DB,
     "drain a; wait 5; cut a; wait 300": [],
     "drain c; wait 60": DB,
@@ -168,6 +169,8 @@ def test_a_member_that_loses_many_follows_a_few_and_counts_all(monkeypatch):
         (151, "new a b c d e; wait 5; split a b; wait 45; split b c e; wait 35"),
         (100882, "new a b c d e f g h i j k l; wait 5; service e; wait 45; flap f 6 50 20"),
         (200556, "new a b c; wait 15; cut a c; wait 35; start c; wait 0.3; service c; wait 15; restart c; wait 60"),
+        (400048, "new a b; wait 60; drain a; mail a; cut b; wait 90; start b; wait 60"),
+        (400395, "new a b c; wait 5; kill a; wait 35; drain b; wait 70; new d e; wait 12"),
         (335, "new a; flap a 6 50 130"),
     ],
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -25,6 +26,7 @@ class Keepers:
         self.is_busy = False  # Other candidates do not run the handler while this is True.
         self.is_failing = False  # Earlier versions take over this member's all-clears only while this is True.
         self.unable: set[str] = set()  # These keepers are failing, or have the tag for another handler.
+        self.on_merge: Callable[[], None] = lambda: None  # Its changes to the ledger are part of the response.
         self._node = node
         self._key = key
         self._once = once
@@ -96,6 +98,7 @@ class Keepers:
     def _merge(self, shared: SharedLedger) -> None:
         self._ledger.merge(shared.ledger)
         self._ledger.withdraw_duplicates()
+        self.on_merge()
 
     def _shared(self) -> SharedLedger:
         return SharedLedger(self._key, self._ledger.encode(), self.is_busy)

@@ -39,6 +39,7 @@ class Outbox:
         self._wall_time = 0.0
         self._ended: dict[str, set[Subject]] = {}  # By ID, for the alerts that this node may end.
         self._tried_at: dict[str, float] = {}  # By ID. A message that is always rejected must not block the others.
+        keepers.on_merge = self._withdraw_lost_contacts
 
     def review(self, now: float, wall_time: float) -> None:
         self._now = now
@@ -115,7 +116,9 @@ class Outbox:
         for alert in [] if self._survey.lost else self._ledger.unsent():
             if any(group.cause != TroubleCause.ISOLATED for group in alert.groups):
                 continue
-            if self._survey.is_drained(alert.sender) or any(
+            # Only a member that has stayed in touch with the cluster knows that it was the sender that was cut off.
+            is_witness = self._wall_time - self._now + self._survey.sees_cluster_since <= alert.groups[0].since
+            if (is_witness and alert.sender != self._name and self._survey.is_drained(alert.sender)) or any(
                 alert.sender in group.members and abs(group.since - alert.groups[0].since) <= GAP_MAX_S
                 for other in self._ledger.open_alerts()
                 if other.is_sent and other.subjects & {subject(alert.sender, FAILURE), subject(alert.sender, LOST)}
@@ -142,7 +145,8 @@ class Outbox:
         if wall_offset_s + max(ends) <= alert.ended_at + QUIET_S:
             return alert.ended_at
         # The trouble of a member that stops is out of sight from then on, but has ended only with its return.
-        members = filter(None, (self._survey.member(name) for group in alert.groups for name in group.members))
+        names = (name for group in alert.groups if group.cause != TroubleCause.OUTAGE for name in group.members)
+        members = filter(None, map(self._survey.member, names))
         return int(wall_offset_s + max(ends + [member.since for member in members]))
 
     def _summarize_backlog(self) -> None:

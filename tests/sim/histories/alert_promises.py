@@ -81,7 +81,15 @@ class AlertPromises(Promises):
 
     # 6. An all-clear is true
 
+    def _note_healthy(self):
+        for one in self._model.machines.values():
+            if one.is_up:
+                self._well_at["member", one.name] = self._world.now
+            if one.serves:
+                self._well_at["instance", one.name] = self._well_at["outage", one.service] = self._world.now
+
     def _check_all_clear(self, mail):
+        self._note_healthy()
         model, summary = self._model, mail.document["summary"]
         ids = {one.document["id"] for one in self._sent("begun")}
         self._expect("6 follows its alert", mail.document["id"] in ids, f"{summary!r} has no alert")
@@ -118,15 +126,12 @@ class AlertPromises(Promises):
         self.update_links()
         if self.broken:
             self._broken_at = now
+        self._note_healthy()
         wrong = {}
         for one in model.machines.values():
-            if one.is_up:
-                self._well_at["member", one.name] = now
-            if one.serves:
-                self._well_at["instance", one.name] = self._well_at["outage", one.service] = now
-            elif one.status == "failed" and not one.is_drained:
+            if one.status == "failed" and not one.is_drained:
                 wrong["member", one.name] = [one]
-            elif one.is_up and not one.is_drained:
+            elif one.is_up and not one.serves and not one.is_drained:
                 wrong["instance", one.name] = [one]
         for service in SERVICES:
             providers = [one for one in model.machines.values() if one.service == service]
