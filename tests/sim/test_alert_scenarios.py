@@ -55,6 +55,7 @@ INCIDENTS = {
     "cut c; wait 60; start c; service c; wait 100": DB,
     "cut c; wait 60; start c; service c; wait 300": [DB[0], "Trouble: db is unavailable; * refused; *", DB[1], DB[1]],
     "service a; wait 10; kill a; wait 8; start a; wait 40": ["Trouble: a: web is down: *", WEB_ON_A[1]],
+    "new d e f g; wait 25; cut a b c d e f g; start a b; wait 150": ["Trouble: db is unavailable; c, d, *", DB[1]],
     # Planned work
     "drain a; wait 5; mail a; split a; wait 300; heal; wait 30": [],
     "drain a; wait 5; mail a; cut b c; wait 90": ["Trouble (late*): db, web may be unavailable; *", "All clear: *"],
@@ -171,6 +172,7 @@ def test_a_member_that_loses_many_follows_a_few_and_counts_all(monkeypatch):
         (200556, "new a b c; wait 15; cut a c; wait 35; start c; wait 0.3; service c; wait 15; restart c; wait 60"),
         (400048, "new a b; wait 60; drain a; mail a; cut b; wait 90; start b; wait 60"),
         (400395, "new a b c; wait 5; kill a; wait 35; drain b; wait 70; new d e; wait 12"),
+        (500258, "new a b c d e; wait 35; stop c e; stop a b d; start c e; wait 3; service c; wait 115"),
         (335, "new a; flap a 6 50 130"),
     ],
 )

@@ -59,8 +59,11 @@ class Survey:
         own = [one for one in troubles if not one.members]
         self.own_causes = [one.cause for one in own]
         self._doubtful = [one.name for one in node.doubtful_failures(now)] if node.isolated_since is None else []
-        if node.isolated_since is not None or is_hidden or self._doubtful:
-            troubles += self._withheld_outages([*self.lost, *self._doubtful])
+        # After a restart, `status` shows no outage until half of the members are back.
+        has_no_outage = all(one.cause is not TroubleCause.OUTAGE for one in troubles)
+        may_await = bool(troubles) and has_no_outage and len(node.live_addresses()) < node.expected_count()
+        if node.isolated_since is not None or is_hidden or self._doubtful or may_await:
+            troubles += self._withheld_outages([*self.lost, *self._doubtful, *(one.name for one in node.unlisted())])
         public = (_public_form(one, node.name) for one in troubles)
         topics = {topic: one for one in public for topic in topics_of(one, node.departures.failed)}
         self.sightings.observe(topics, self._is_held, now)
