@@ -115,6 +115,13 @@ def test_a_crash_loop_is_one_alert_that_ends_soon_after_it(seed):
     assert over.at < sightings.RELAPSE_QUIET_S
 
 
+@pytest.mark.parametrize(("seed", "seconds"), [(137, 68.5), (139, 69.5), (141, 70.5)])
+def test_a_member_that_regains_contact_during_a_retry_adds_no_alert(seed, seconds):
+    fleet = AlertFleet(new_world(seed))
+    play_steps(fleet, START + f"mail a; split a; wait {seconds}; heal; mail; wait 30")
+    assert [mail.sender.name for mail in fleet.promises.mails] == ["b", "b"]
+
+
 def test_reminders_survive_their_sender_and_pause_during_a_silence():
     mails = mails_of(START + "service c; wait 150; stop a; wait 110; silence b 900; wait 300", remind_s=100)
     assert [mail["state"] for mail in mails] == ["begun", "reminder", "reminder", "over"]
@@ -173,6 +180,7 @@ def test_a_member_that_loses_many_follows_a_few_and_counts_all(monkeypatch):
         (400048, "new a b; wait 60; drain a; mail a; cut b; wait 90; start b; wait 60"),
         (400395, "new a b c; wait 5; kill a; wait 35; drain b; wait 70; new d e; wait 12"),
         (500258, "new a b c d e; wait 35; stop c e; stop a b d; start c e; wait 3; service c; wait 115"),
+        (600948, "new a b c d e; wait 5; kill e; wait 35; kill a; wait 15"),
         (335, "new a; flap a 6 50 130"),
     ],
 )

@@ -154,7 +154,7 @@ class Alerter:
             case Phase.ASKING if self._is_own_turn(now) and not self._defers(now):
                 self._enter(Phase.TESTING)
                 return self._test_of(self.outbox.members_to_test())
-            case Phase.TESTING if report := self.outbox.next_report():
+            case Phase.TESTING if not self._is_rejoining(now) and (report := self.outbox.next_report()):
                 self._enter(Phase.RUNNING)
                 return report
             case Phase.TESTING | Phase.RUNNING:
@@ -166,14 +166,18 @@ class Alerter:
 
     def _is_own_turn(self, now: float) -> bool:
         """Return True if there is work, and the candidates before this one have had their time."""
-        is_rejoining = self._survey.lost and now < self._survey.started_at + TURN_S
-        if self._work_since == inf or now < self._next_attempt or is_rejoining:
+        if self._work_since == inf or now < self._next_attempt or self._is_rejoining(now):
             return False
         if due := self.outbox.due:
             is_young = now < min(seen.since for seen in due) + SUSPICION_WAIT_S
             return now >= self._due_since + self._wait_for_turn_s() and not (is_young and self._survey.has_doubts())
         wait_s = 0.0 if self.outbox.has_own_work() else TURN_S + self._wait_for_turn_s()
         return now >= max(self._work_since + wait_s, self._retry_at)
+
+    def _is_rejoining(self, now: float) -> bool:
+        """Return True just after a start or a loss of contact, when this node has yet to learn what others sent."""
+        survey = self._survey
+        return now < (survey.started_at if survey.lost else survey.last_lost_at) + TURN_S
 
     def _wait_for_turn_s(self) -> float:
         if self._survey.lost:

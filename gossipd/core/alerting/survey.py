@@ -34,6 +34,7 @@ class Survey:
         self.sightings = Sightings()
         self.own_causes: list[TroubleCause] = []  # Those of the troubles with this machine, other than `lost`.
         self.lost: list[str] = []  # The other members, if none of them responds.
+        self.last_lost_at = -inf
         self._doubtful: list[str] = []  # The failed members that may be alive, unless this node is isolated.
         self.started_at = now
         self.sees_cluster_since = inf
@@ -134,6 +135,7 @@ class Survey:
         self.lost = sorted({*listed, *node.departures.missing} - {node.name})
         rest = [one for one in troubles if not is_alone(one)]
         if self.lost:
+            self.last_lost_at = self._now
             return [*rest, replace(alone, cause=TroubleCause.ISOLATED, members=tuple(self.lost[:LOST_MAX]))]
         return rest if any(one.status == "left" for one in node.departures) else troubles
 

@@ -27,6 +27,7 @@ class Mail:
     sender: Machine
     document: dict
     audience: set[Machine]  # Those that can know of it.
+    is_recorded: bool = False  # Its sender has lived to see the script end.
 
     @property
     def facts(self):
@@ -70,14 +71,14 @@ class AlertPromises(Promises):
         return [mail for mail in self.mails if mail.document["state"] == state]
 
     def deliver(self, sender, document):
-        """Return True if the channel takes a message."""
+        """Return the mail, or None if the channel does not take it."""
         if "*" in self.broken or sender.name in self.broken:
-            return False
+            return None
         mail = Mail(self._world.now, sender, document, self.audience(sender, must_stay=False))
         self.mails.append(mail)
         if document["state"] == "over":
             self._check_all_clear(mail)
-        return True
+        return mail
 
     # 6. An all-clear is true
 
@@ -182,6 +183,9 @@ class AlertPromises(Promises):
             return True  # An open alert says that the service is out because of this machine.
         return episode.fact in told
 
+    def _is_cleared_later(self, mail):
+        return mail.facts <= {fact for over in self._sent("over") if over.at > mail.at for fact in over.facts}
+
     def check_after_calm(self):
         running = set(self._model.running())
         for episode in self._owed:
@@ -195,6 +199,8 @@ class AlertPromises(Promises):
                 self._excuse("7 ends", "it is left alone")
             elif mail.document["id"] not in cleared and self._model.displaced & {name for _, name in mail.facts}:
                 self._excuse("7 ends", "its member's address was reused")
+            elif mail.document["id"] not in cleared and not mail.is_recorded and self._is_cleared_later(mail):
+                self._excuse("7 ends", "its sender died during the script, and a duplicate has the all-clear")
             elif mail.document["id"] in cleared or mail.sender in running:
                 self._expect("7 ends", mail.document["id"] in cleared, f"{mail.document['summary']!r} stays open")
             else:

@@ -29,7 +29,7 @@ class Channel:
         self.alerter.outbox.after_s, self.alerter.outbox.remind_s = AFTER_S, remind_s
         self._world, self._machine, self._process, self._promises = world, machine, process, promises
         self._host = world.hosts[machine.name]
-        self._test = self._report = None
+        self._test = self._report = self._mail = None
         self._script_ends = 0.0
 
     def tick(self):
@@ -38,7 +38,9 @@ class Channel:
             self._test = None
             self.alerter.on_tested()
         if self._report and now >= self._script_ends:
-            self.alerter.on_result(self._report, self._has_succeeded, EPOCH + now, now)
+            self.alerter.on_result(self._report, bool(self._mail), EPOCH + now, now)
+            if self._mail:
+                self._mail.is_recorded = True
             self._report = None
         if self.alerter.is_due(now):
             self._world.run_in_core(self._host, self._advance)
@@ -51,7 +53,7 @@ class Channel:
         request = self.alerter.advance(troubles, EPOCH + now, now, out)
         if isinstance(request, Report):
             document = json.loads(trouble_event(request, "", EPOCH + now).payload)
-            self._has_succeeded = self._promises.deliver(self._machine, document)
+            self._mail = self._promises.deliver(self._machine, document)
             self._report, self._script_ends = request, now + SCRIPT_S
         elif request:
             self._test = self._world.command(self._machine.name, request)
