@@ -181,6 +181,7 @@ def test_a_member_that_loses_many_follows_a_few_and_counts_all(monkeypatch):
         (400395, "new a b c; wait 5; kill a; wait 35; drain b; wait 70; new d e; wait 12"),
         (500258, "new a b c d e; wait 35; stop c e; stop a b d; start c e; wait 3; service c; wait 115"),
         (600948, "new a b c d e; wait 5; kill e; wait 35; kill a; wait 15"),
+        (700192, "new a b c d; wait 45; cut b; cut a c; wait 35; reinstall a; wait 70"),
         (335, "new a; flap a 6 50 130"),
     ],
 )

@@ -10,10 +10,11 @@ from dataclasses import replace
 from math import inf
 
 from gossipd.core.alerts.sightings import Sightings
-from gossipd.core.alerts.subjects import REACHABILITY, Topic, subject, topics_of
+from gossipd.core.alerts.subjects import FAILURE, REACHABILITY, Topic, subject, topics_of
 from gossipd.core.node import Node
 from gossipd.core.serf.tags import decode_services, decode_tags
 from gossipd.core.services.troubles import service_troubles
+from gossipd.core.swim.isolation import RETURN_S
 from gossipd.core.swim.table import SUSPECT, Member
 from gossipd.model.services.catalog import Catalog, Instance
 from gossipd.model.services.tags import DRAIN_ALL, YES, ServiceState, has_drain
@@ -64,7 +65,7 @@ class Survey:
         has_no_outage = all(one.cause is not TroubleCause.OUTAGE for one in troubles)
         may_await = bool(troubles) and has_no_outage and len(node.live_addresses()) < node.expected_count()
         if node.isolated_since is not None or is_hidden or self._doubtful or may_await:
-            troubles += self._withheld_outages([*self.lost, *self._doubtful, *(one.name for one in node.unlisted())])
+            troubles += self._withheld_outages()
         public = (_public_form(one, node.name) for one in troubles)
         topics = {topic: one for one in public for topic in topics_of(one, node.departures.failed)}
         self.sightings.observe(topics, self._is_held, now)
@@ -139,8 +140,15 @@ class Survey:
             return [*rest, replace(alone, cause=TroubleCause.ISOLATED, members=tuple(self.lost[:LOST_MAX]))]
         return rest if any(one.status == "left" for one in node.departures) else troubles
 
-    def _withheld_outages(self, doubtful: list[str]) -> list[Trouble]:
-        """Return the outages that `status` leaves out while in doubt, if they hold even with `doubtful` alive."""
+    def _maybe_alive(self) -> list[Member]:
+        """Return the members whose services may be up. A failure that is old enough for an alert counts as real."""
+        failures = self.sightings.of(subject(name, FAILURE) for name in self._doubtful)
+        old = {seen.topic.member for seen in failures if seen.ended is None and self._now >= seen.began + RETURN_S}
+        names = [*self.lost, *(name for name in self._doubtful if name not in old)]
+        return [*filter(None, map(self.member, names)), *self.node.unlisted()]
+
+    def _withheld_outages(self) -> list[Trouble]:
+        """Return the outages that `status` leaves out while in doubt, if they hold however the doubt ends."""
         if any(traits_of(cause).hides_cluster for cause in self.own_causes):
             return []
 
@@ -148,7 +156,7 @@ class Survey:
             return self._now if instance.member.status == "alive" else instance.member.since
 
         troubles = service_troubles(self.catalog(), self.node.name, {}, since, sees_cluster=True)
-        announced = (one for member in filter(None, map(self.member, doubtful)) for one in decode_services(member.meta))
+        announced = (one for member in self._maybe_alive() for one in decode_services(member.meta))
         maybe_up = {one.service for one in announced if one.state is ServiceState.UP}
         return [one for one in troubles if one.cause is TroubleCause.OUTAGE and maybe_up.isdisjoint(one.services)]
 
