@@ -122,6 +122,11 @@ def test_a_member_that_regains_contact_during_a_retry_adds_no_alert(seed, second
     assert [mail.sender.name for mail in fleet.promises.mails] == ["b", "b"]
 
 
+def test_a_failed_member_that_is_reaped_after_a_restart_gets_no_all_clear():
+    restart = "new a b c d; wait 5; split a d; wait 5; cut b; wait 90; split a c; wait 5; start b"
+    assert check_alerts(f"{restart}; service c; wait 12; skip 25; wait 90", 701626)["6 true"]
+
+
 def test_reminders_survive_their_sender_and_pause_during_a_silence():
     mails = mails_of(START + "service c; wait 150; stop a; wait 110; silence b 900; wait 300", remind_s=100)
     assert [mail["state"] for mail in mails] == ["begun", "reminder", "reminder", "over"]

@@ -48,7 +48,7 @@ class Outbox:
         self._sightings.set_reported(self._ledger.reported(), now)
         self.due = self._sightings.due(self.after_s, now)
         alerts = self._ledger.open_alerts()
-        self._recovery.review(alerts, now, wall_time)
+        self._recovery.review(alerts, now)
         others = set(self._keepers.live_names()) - self._keepers.unable - {self._name} if alerts else ()
         self._ended = {
             alert.id: ended

@@ -23,7 +23,6 @@ from gossipd.core.alerts.subjects import (
     outage_topics,
     subject,
 )
-from gossipd.core.serf.members.departures import MISSING_KEPT_S
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.table import ALIVE
 from gossipd.model.services.tags import ServiceState
@@ -52,16 +51,16 @@ class Recovery:
         self._survey = survey
         self._node = survey.node
         self._now = 0.0
-        self._wall_time = 0.0
-        self._met: set[str] = set()  # The members in open alerts that this process has known.
+        self._left: set[str] = set()  # The members in open alerts that had left when they were last listed.
         self._unsettled: set[str] = set()  # The members with a trouble that may soon get an alert.
 
-    def review(self, alerts: list[Alert], now: float, wall_time: float) -> None:
+    def review(self, alerts: list[Alert], now: float) -> None:
         survey = self._survey
         self._now = now
-        self._wall_time = wall_time
         named = {name for alert in alerts for group in alert.groups for name in group.members}
-        self._met = {name for name in named if name in self._met or survey.member(name)}
+        statuses = {name: member.status for name in named if (member := self._node.member(name))}
+        self._left &= named - statuses.keys()
+        self._left.update(name for name, status in statuses.items() if status == "left")
         self._unsettled = {
             seen.topic.member
             for seen in survey.sightings.unreported(now)
@@ -144,10 +143,10 @@ class Recovery:
         if any(seen.ended is None for seen in self._survey.sightings.of(topic.subject for topic in topics)):
             return None
         if member is None:
-            # A member that this node has never met, or has given up searching for, may well be down.
-            was_dropped = name in self._met and self._wall_time < group.since + MISSING_KEPT_S
+            # A member that this node has never met, or has reaped after its failure, may well be down.
+            was_removed = name in self._left or name in self._node.serf.roster.pruned
             may_be_stranger = traits.prevents_joining and group.cause != TroubleCause.ISOLATED
-            return Outcome.REMOVED if was_dropped or may_be_stranger or name in self._node.serf.roster.pruned else None
+            return Outcome.REMOVED if was_removed or may_be_stranger else None
         if member.status == "left":
             return None if now < member.since + REBOOT_S else Outcome.REMOVED
         is_steady = now >= member.since + (SETTLE_S if traits.is_local_fault else QUIET_S)
