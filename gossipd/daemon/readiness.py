@@ -75,7 +75,7 @@ class ViewReadiness:
             self._was_complete = not self.may_have_cluster()
         else:
             is_overdue = self._engine.clock() >= self._first_member_at + RETURN_TIMEOUT_S
-            self._was_complete = is_overdue or len(node.live_addresses()) >= node.expected_count()
+            self._was_complete = is_overdue or node.has_found_half()
         return not self._was_complete
 
     def doubtful(self) -> dict[str, Member]:

@@ -117,7 +117,7 @@ class Outbox:
             if any(group.cause != TroubleCause.ISOLATED for group in alert.groups):
                 continue
             # Only a member that has stayed in touch with the cluster knows that it was the sender that was cut off.
-            is_witness = self._wall_time - self._now + self._survey.sees_cluster_since <= alert.groups[0].since
+            is_witness = self._wall_time_of(self._survey.sees_cluster_since) <= alert.groups[0].since
             if (is_witness and alert.sender != self._name and self._survey.is_drained(alert.sender)) or any(
                 alert.sender in group.members and abs(group.since - alert.groups[0].since) <= GAP_MAX_S
                 for other in self._ledger.open_alerts()
@@ -141,13 +141,15 @@ class Outbox:
         ends = [seen.ended for seen in self._sightings.of(alert.subjects) if seen.ended is not None]
         if not ends:
             return alert.ended_at or int(self._wall_time)
-        wall_offset_s = self._wall_time - self._now
-        if wall_offset_s + max(ends) <= alert.ended_at + QUIET_S:
+        if self._wall_time_of(max(ends)) <= alert.ended_at + QUIET_S:
             return alert.ended_at
         # The trouble of a member that stops is out of sight from then on, but has ended only with its return.
         names = (name for group in alert.groups if group.cause != TroubleCause.OUTAGE for name in group.members)
         members = filter(None, map(self._survey.member, names))
-        return int(wall_offset_s + max(ends + [member.since for member in members]))
+        return int(self._wall_time_of(max(ends + [member.since for member in members])))
+
+    def _wall_time_of(self, monotonic_time: float) -> float:
+        return self._wall_time - self._now + monotonic_time
 
     def _summarize_backlog(self) -> None:
         backlog = self._ledger.unsent()

@@ -63,7 +63,7 @@ class Survey:
         self._doubtful = [one.name for one in node.doubtful_failures(now)] if node.isolated_since is None else []
         # After a restart, `status` shows no outage until half of the members are back.
         has_no_outage = all(one.cause is not TroubleCause.OUTAGE for one in troubles)
-        may_await = bool(troubles) and has_no_outage and len(node.live_addresses()) < node.expected_count()
+        may_await = bool(troubles) and has_no_outage and not node.has_found_half()
         if node.isolated_since is not None or is_hidden or self._doubtful or may_await:
             troubles += self._withheld_outages()
         public = (_public_form(one, node.name) for one in troubles)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from gossipd.core.events import MEMBER_JOIN, MemberEvent
+from gossipd.core.node import Node
 from gossipd.daemon.readiness import RETURN_TIMEOUT_S, ViewReadiness
 
 NOT_FOUND = "another member is found"
@@ -13,6 +14,7 @@ class Cluster:
     """Replaces the engine and its node. The attributes count the other members."""
 
     has_damaged_snapshot = False
+    has_found_half = Node.has_found_half
 
     def __init__(self, in_snapshot=0, failed=0, may_have_cluster=True):
         self.node = self
