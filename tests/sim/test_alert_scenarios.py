@@ -62,6 +62,7 @@ INCIDENTS = {
     "stop a; drain c; wait 5; cut c; wait 60": DB,
     "drain a; wait 5; cut a; wait 300": [],
     "drain c; wait 60": DB,
+    "stop c; wait 5; stop b; wait 5; stop a; wait 20; start a; wait 60; start b c; wait 60": DB,
     "drain c; wait 9; drain c; wait 60;" * 6: [],
     "service a; wait 2; stop a; wait 9; start a; wait 40; service a; wait 9;" * 6: [],
     f"new d; service d; wait {STARTUP_S - 5}": [],
@@ -125,6 +126,23 @@ def test_a_member_that_regains_contact_during_a_retry_adds_no_alert(seed, second
 def test_a_failed_member_that_is_reaped_after_a_restart_gets_no_all_clear():
     restart = "new a b c d; wait 5; split a d; wait 5; cut b; wait 90; split a c; wait 5; start b"
     assert check_alerts(f"{restart}; service c; wait 12; skip 25; wait 90", 701626)["6 true"]
+
+
+def test_a_member_that_left_before_a_restart_gets_its_all_clear_when_it_is_reaped():
+    mails = mails_of(START + "service b; wait 60; stop b; wait 30; cut a c; start a c; wait 5; skip 25; wait 300")
+    assert any("web is no longer on b" in mail["summary"] for mail in mails)
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        "mail *; flap c 5 1 60; service c; wait 100; mail; wait 130",
+        "flap a 5 8 60; service c; service a; wait 50; stop a; wait 5; service c; wait 60",
+    ],
+)
+def test_a_recurring_trouble_is_not_called_paused_while_its_service_is_down(history):
+    text = "".join(mail["text"] for mail in mails_of(START + history))
+    assert "this keeps happening" in text and "not at the moment" not in text
 
 
 def test_reminders_survive_their_sender_and_pause_during_a_silence():

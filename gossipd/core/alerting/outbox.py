@@ -204,8 +204,15 @@ class Outbox:
         services = services_of(self._survey, (name for one in groups for name in one.group.members))
         available = {name: serving for name in services if (serving := self._survey.serving(name))}
         quiet_s = max((seen.quiet_s for seen in sightings if seen.is_recurring), default=0.0)
-        others = [one.group for one in self._describe(rest)]
-        return Report(state, alert, groups, endings, is_over, others, available, quiet_s)
+        return Report(state, alert, groups, endings, is_over, self._describe_others(rest), available, quiet_s)
+
+    def _describe_others(self, sightings: Sequence[Sighting]) -> list[Reported]:
+        """Describe what else is open. Unlike an alert, this text is never stored, so it may mention a pause."""
+        is_paused = self._recovery.is_paused
+        groups = [group for group, _ in self._describe([seen for seen in sightings if not is_paused(seen)])]
+        for group, _ in self._describe([seen for seen in sightings if is_paused(seen)]):
+            groups.append(group._replace(reason=f"{group.reason}, but not at the moment"))
+        return groups
 
     def _describe(self, sightings: Sequence[Sighting]) -> list[Described]:
         return describe(self._survey, sightings, self._now, self._wall_time)

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from gossipd.core.alerting.survey import SETTLE_S, Survey
 from gossipd.core.alerts.ledger import Alert, Reported
-from gossipd.core.alerts.sightings import QUIET_S
+from gossipd.core.alerts.sightings import QUIET_S, Sighting
 from gossipd.core.alerts.subjects import (
     FAILURE,
     INSTANCE,
@@ -58,7 +58,7 @@ class Recovery:
         survey = self._survey
         self._now = now
         named = {name for alert in alerts for group in alert.groups for name in group.members}
-        statuses = {name: member.status for name in named if (member := self._node.member(name))}
+        statuses = {name: member.status for name in named if (member := survey.member(name))}
         self._left &= named - statuses.keys()
         self._left.update(name for name, status in statuses.items() if status == "left")
         self._unsettled = {
@@ -133,6 +133,13 @@ class Recovery:
                 if services or group.cause != TroubleCause.OUTAGE:
                     endings.append(Ending(part, members, services))
         return endings
+
+    def is_paused(self, seen: Sighting) -> bool:
+        """Return True for a recurring trouble whose member or service is known to be up at the moment."""
+        name, _, service = seen.topic
+        working = self._survey.serving(service) if service else [name]
+        is_up = any(self._responds(one) for one in working if name in ("", one))
+        return seen.is_recurring and seen.ended is not None and is_up
 
     def _member_outcome(self, name: str, group: Reported) -> Outcome | None:
         """Return how the trouble of one member in a group has ended, or None if it may not have."""

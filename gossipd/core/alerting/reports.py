@@ -96,8 +96,6 @@ def _narrowed(survey: Survey, sightings: Sequence[Sighting]) -> Trouble:
     if trouble.cause is TroubleCause.ISOLATED and survey.node.name not in names:
         trouble = _lost_contact(survey, trouble)
     suffix = _RECURS if any(seen.is_recurring for seen in sightings) else ""
-    if suffix and all(seen.ended is not None for seen in sightings):
-        suffix += ", but not at the moment"
     plural = trouble.plural_reason or trouble.reason
     since = min(trouble.since, *(seen.since for seen in sightings))
     return replace(trouble, since=since, reason=trouble.reason + suffix, plural_reason=plural + suffix)

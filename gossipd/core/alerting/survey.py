@@ -145,7 +145,8 @@ class Survey:
         failures = self.sightings.of(subject(name, FAILURE) for name in self._doubtful)
         old = {seen.topic.member for seen in failures if seen.ended is None and self._now >= seen.began + RETURN_S}
         names = [*self.lost, *(name for name in self._doubtful if name not in old)]
-        return [*filter(None, map(self.member, names)), *self.node.unlisted()]
+        unlisted = (one for one in self.node.unlisted() if one.status != "left")
+        return [*filter(None, map(self.member, names)), *unlisted]
 
     def _withheld_outages(self) -> list[Trouble]:
         """Return the outages that `status` leaves out while in doubt, if they hold however the doubt ends."""
