@@ -44,8 +44,9 @@ def test_an_overwritten_file_and_a_lost_keyring_are_reported_with_commands_that_
         web2.run(line)
         is_right = "grep web1 /etc/public && grep web1 /etc/private && gossipctl status"
         web2.wait(is_right, 30)
-        # The handler may still have a run ahead of it, which would undo a single change.
-        overwrite = "sed -i s/web1/edit/ $(grep -l web1 /etc/public /etc/private) 2>/dev/null"
+        # Each attempt makes a new edit. One during the handler's first run counts as the script's own work, and a
+        # further run undoes it.
+        overwrite = 'sed -Ei "s/^(web1|edit.*)/edit$(date +%N)/" /etc/public /etc/private'
         web2.wait(f"{overwrite}; gossipctl status | grep '/etc/private.*/etc/public'", 60)
         assert "gossipctl reload" in web2.output("gossipctl status")
         web2.run("grep edit /etc/public && gossipctl reload")
