@@ -433,12 +433,17 @@ TEXTS = {
             "Each member replaces DEST atomically, through its handler for exec. DEST begins with / or '~/'. If it is "
             "a directory, the file keeps its name, and if it is a symbolic link, the target is replaced. An existing "
             "file keeps its permissions. A new one belongs to the handler's user, and gets the mode of FILE, but "
-            "at most 755.\ngossipd-limits(7) limits the size of FILE. "
+            "at most 755.\ngossipd-limits(7) limits the size of FILE. A large file is sent in pieces, each with its "
+            "own signature and --timeout, and DEST changes only when all have arrived. "
             "Every member can read what is sent, so a file that is not "
             "readable by all or contains a private key is refused. The selection of members, batches and exit "
             "statuses are those of exec."
         ),
-        examples=(("gossipctl copy --exclude lb motd /etc/motd", "replace a file on all members but one"),),
+        examples=(
+            ("gossipctl copy --exclude lb motd /etc/motd", "replace a file on all members but one"),
+            ("gossipctl copy --dry-run --diff sshd_config /etc/ssh/", "show what would change"),
+            ("gossipctl copy --check 'sshd -t -f {}' --backup sshd_config /etc/ssh/", "reject a file with a typo"),
+        ),
     ),
     "respond": CommandText(
         description=(
