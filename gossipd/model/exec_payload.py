@@ -15,6 +15,7 @@ import re
 import shlex
 from base64 import encodebytes
 
+from gossipd.model.command_list import LIST_PAYLOAD, LISTED_CHARACTERS_MAX
 from gossipd.model.handlers import EXEC_QUERY, RUN_ID_DIGITS, is_run_id
 from gossipd.model.shell import BOURNE_SHELLS, has_bash_redirection, interpreter_of
 from gossipd.text import to_bytes, to_text
@@ -84,6 +85,15 @@ def run_to_cancel(query_name: str, payload: bytes) -> str:
     return run_id if query_name == EXEC_QUERY and is_run_id(run_id) and payload == cancel_payload(run_id) else ""
 
 
+def is_list_request(query_name: str, payload: bytes) -> bool:
+    return query_name == EXEC_QUERY and payload == LIST_PAYLOAD
+
+
+def is_control_request(query_name: str, payload: bytes) -> bool:
+    """Return True if a query lists or cancels commands. It starts no script, and must not wait for one."""
+    return is_list_request(query_name, payload) or bool(run_to_cancel(query_name, payload))
+
+
 def compose_payload(script: bytes, input_data: bytes | None) -> bytes:
     """Return a payload that runs `script` as it is written, with `input_data` on its standard input."""
     text = to_text(script)
@@ -144,10 +154,17 @@ def _unwrap(payload: str) -> tuple[str, str | None]:
     return payload, None
 
 
+def listed_command(payload: bytes) -> str:
+    """Return the beginning of a payload's script, without its input."""
+    return _unwrap(to_text(payload))[0].strip()[:LISTED_CHARACTERS_MAX]
+
+
 def logged_command(payload: bytes) -> str:
     """Return the log fields for a payload: the size of its input, and its script with a mark if that is cut."""
     if run_id := run_to_cancel(EXEC_QUERY, payload):
         return f"cancels={run_id}"
+    if payload == LIST_PAYLOAD:
+        return "lists=running"
     script, encoded_input = _unwrap(to_text(payload))
     command = to_bytes(script).removesuffix(b"\n")
     shown = command[:LOGGED_COMMAND_BYTES_MAX]

@@ -37,7 +37,7 @@ from gossipd.daemon.handlers.signatures.claim import (
 )
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.slices import map_in_slices
-from gossipd.model.exec_payload import run_to_cancel
+from gossipd.model.exec_payload import is_control_request
 
 # At most this many scripts run at the same time, across all handlers.
 CHILDREN_MAX = 64
@@ -58,7 +58,7 @@ class Executor:
         self._launcher = launcher
         self._save_snapshot = save_snapshot
         self._slots = trio.Semaphore(CHILDREN_MAX)
-        self._cancel_slots = trio.Semaphore(CHILDREN_MAX)  # The commands to be cancelled may hold all other slots.
+        self._control_slots = trio.Semaphore(CHILDREN_MAX)  # The commands to list or cancel may hold all other slots.
         self._order = RunOrder(self._warn_of_long_wait)
         self.faults = HandlerFaults(engine, launcher, self._order.backlogs)
         self._long_wait_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
@@ -95,8 +95,8 @@ class Executor:
         return self._order.enqueue(handler, members)
 
     def enqueue_query(self, handler: Handler, query: QueryEvent) -> Ticket:
-        """Do what `enqueue` does for a query, except that a cancel waits for no other run."""
-        return nullcontext() if _is_cancel(handler, query) else self.enqueue(handler, members=None)
+        """Do what `enqueue` does for a query, except that a control request waits for no other run."""
+        return nullcontext() if _is_control(handler, query) else self.enqueue(handler, members=None)
 
     async def run(
         self, handler: Handler, event: HandlerEvent, ticket: Ticket, on_start: Callable[[], None] | None = None
@@ -108,7 +108,7 @@ class Executor:
         result: ProcessResult | None = not_run("internal error")  # This remains if the guard catches an exception.
         has_waited = False
         try:
-            async with ticket, self._cancel_slots if _is_cancel(handler, event) else self._slots:
+            async with ticket, self._control_slots if _is_control(handler, event) else self._slots:
                 has_waited = True
                 if on_start:
                     on_start()
@@ -285,8 +285,10 @@ class Executor:
             )
 
 
-def _is_cancel(handler: Handler, event: HandlerEvent) -> bool:
-    return bool(handler.signers and isinstance(event, QueryEvent) and run_to_cancel(event.name, event.payload or b""))
+def _is_control(handler: Handler, event: HandlerEvent) -> bool:
+    return bool(
+        handler.signers and isinstance(event, QueryEvent) and is_control_request(event.name, event.payload or b"")
+    )
 
 
 async def _standard_input_in_slices(event: HandlerEvent) -> bytes:

@@ -69,7 +69,7 @@ class Launcher(Protocol):
     ) -> Finish:
         """Do what `start` does for a handler with `signers`, if the signature in `claim` allows it.
 
-        Otherwise, this method or the returned function raises Refused. A cancel starts no script, but ends one.
+        Otherwise, this method or the returned function raises Refused. A control request starts no script.
         """
 
     async def read_output(self, request: PieceRequest) -> Piece | None:

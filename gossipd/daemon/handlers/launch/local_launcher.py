@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
@@ -19,7 +20,8 @@ from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
 from gossipd.daemon.system.threads import in_thread
 from gossipd.model.advice import Advice
-from gossipd.model.exec_payload import run_to_cancel
+from gossipd.model.command_list import RunningCommand
+from gossipd.model.exec_payload import is_list_request, listed_command, run_to_cancel
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.live_output import Piece, PieceRequest
 from gossipd.model.statement import run_id_of
@@ -109,15 +111,19 @@ class LocalLauncher(Launcher):
     async def start_signed(
         self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes, claim: Claim
     ) -> Finish:
-        """Verify the signature, and start the script or cancel a command. Raises Refused, or another HandlerError."""
+        """Verify the signature, and start the script, or list or cancel commands. Raises Refused or HandlerError."""
         verifier = await self.load_verifier()
         admitted = await verifier.admit(handler, variables, stdin, claim)
         query_name = to_text(admitted.get(b"SERF_QUERY_NAME", b""))
         if run_id := run_to_cancel(query_name, stdin):
             return lambda timeout_s, on_near_timeout: self._commands.cancel(run_id, handler, admitted[SIGNER_VARIABLE])
+        if is_list_request(query_name, stdin):
+            return lambda timeout_s, on_near_timeout: self._commands.describe()
         spawn = partial(self._spawn, handler, admitted, stdin, token)
         if query_name == EXEC_QUERY and (own_id := run_id_of(claim.signature)):
-            return self._commands.start(own_id, handler, spawn)
+            signer = to_text(admitted[SIGNER_VARIABLE])
+            command = RunningCommand(own_id, signer, int(time.time()), listed_command(stdin))
+            return self._commands.start(command, handler, spawn)
         return spawn().finish
 
     async def read_output(self, request: PieceRequest) -> Piece:

@@ -1,8 +1,8 @@
 """Runs one script with `/bin/sh -c` in a process group of its own, feeds its input and collects its output.
 
 This module does not use `trio.run_process`, which signals only the direct child and captures all output, until the pipe
-closes. Here, a timeout ends the script's whole process group, a background process that keeps the output open does
-not delay the result, and only the end of the output is kept.
+closes. Here, a timeout ends everything that the script has started, a background process that keeps the output open
+does not delay the result, and only the end of the output is kept.
 """
 
 from __future__ import annotations
@@ -15,14 +15,15 @@ import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from math import inf
+from functools import partial
 from subprocess import DEVNULL
 
 import trio
 
 from gossipd.core.events import NOT_RUN_STATUS
 from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX
-from gossipd.daemon.handlers.launch.process_tree import is_alive, processes_of
+from gossipd.daemon.handlers.launch.subreaper import Subreaper
+from gossipd.daemon.handlers.launch.termination import KILL_GRACE_S, REPAIR_ADVICE, Termination
 from gossipd.daemon.handlers.launch.user import User
 from gossipd.model.live_output import Piece
 from gossipd.text import to_bytes
@@ -43,17 +44,15 @@ FLOOD_PAUSE_S = 0.002
 EOF_GRACE_S = 0.5
 # A script that is still running after this fraction of its timeout is reported as close to the timeout.
 NEAR_TIMEOUT_FRACTION = 0.75
-# After SIGTERM, the script has at most this long to exit and close its output before the group receives SIGKILL.
+# After SIGTERM, processes have this long to exit before they receive SIGKILL.
 TERM_GRACE_S = 2.0
-# A child that outlasts SIGKILL by this long is abandoned. It is stuck in the kernel or belongs to another user.
-KILL_GRACE_S = 1.0
+# They have this long after a cancel, because no other run or check waits for a command.
+CANCEL_GRACE_S = 10.0
 # Starting the reader for the output of background jobs may delay a result by this long.
 READER_START_S = 5.0
 # When a supervisor signals this process and its children together, a child's death may be noticed up to this much
 # earlier than this process's own signal.
 STOP_SIGNAL_SKEW_S = 0.1
-# A child is polled this often where there is no pidfd: before Linux 5.3, and in conda's Python.
-POLL_INTERVAL_S = 0.01
 
 # Children inherit ignored signals, so these are reset to their defaults. Python ignores the first two, and this
 # process's parent may have ignored the third.
@@ -83,6 +82,11 @@ class ProcessResult:
         """Return this result with at most the last `kept_bytes` of its output."""
         excess = len(self.output) - kept_bytes
         return replace(self, output=self.output[excess:], left_out=self.left_out + excess) if excess > 0 else self
+
+    def with_note(self, note: bytes) -> ProcessResult:
+        """Return this result with `note` in brackets, on a line after the output."""
+        line_end = b"" if self.output[-1:] in (b"", b"\n") else b"\n"
+        return replace(self, output=b"%b%b[%b]\n" % (self.output, line_end, note))
 
     @property
     def succeeded(self) -> bool:
@@ -128,9 +132,11 @@ class ScriptProcess:
 
         With `keeps_jobs`, background jobs can go on writing to the output after the script has ended.
         `errors` is a descriptor for the script's standard error, which is otherwise part of the output. Raises OSError
-        if the script cannot be started, ValueError if the environment contains a NUL, and HandlerError if this process
-        may not switch to the user.
+        if the script cannot be started, ValueError if it or the environment contains a NUL, and HandlerError if this
+        process may not switch to the user.
         """
+        if "\0" in script or any(b"\0" in value for value in environment.values()):
+            raise ValueError("embedded null byte")
         prefix = user.command_prefix() if user else ()
         self._started_at = trio.current_time()
         self._unwritten = memoryview(stdin)
@@ -138,10 +144,7 @@ class ScriptProcess:
         self._received_bytes = 0
         self._kept_bytes = kept_bytes
         self._keeps_jobs = keeps_jobs
-        self._exited = False
         self._waiting = trio.CancelScope()
-        self.survivors: list[int] = []  # After `cancel`, these are the IDs of the processes that have not ended.
-        self._pidfd = _CLOSED
         self._input_fd = _CLOSED
         self._output_fd = _CLOSED
         self._epoll = select.epoll()  # This lets one task wait for all three descriptors.
@@ -161,55 +164,71 @@ class ScriptProcess:
             if self._input_fd != _CLOSED:
                 self._epoll.register(self._input_fd, select.EPOLLOUT)
             child_stderr = child_stdout if errors is None else errors
-            self.pid = _spawn(script, environment, (child_stdin, child_stdout, child_stderr), prefix)
+            standard_fds = (child_stdin, child_stdout, child_stderr)
+            self._subreaper = Subreaper(partial(_spawn, script, environment, standard_fds, prefix))
         except BaseException:
             self._close_descriptors()
             raise
         finally:
             for descriptor in child_fds:
                 os.close(descriptor)
-        with suppress(OSError, AttributeError):
-            self._pidfd = os.pidfd_open(self.pid)
-            self._epoll.register(self._pidfd, select.EPOLLIN)
+        self.pid = self._subreaper.script_pid
+        self._epoll.register(self._subreaper.descriptor, select.EPOLLIN)
+        self.termination = Termination(self._subreaper, partial(self._communicate, lambda: self._subreaper.has_exited))
 
     async def finish(self, timeout_s: float, on_near_timeout: Callable[[], None]) -> ProcessResult:
-        """Wait for the script and return its result. After `timeout_s`, or if cancelled, kill its process group.
+        """Wait for the script and return its result. After `timeout_s` or `cancel`, end all of its processes.
 
-        `on_near_timeout` is called if the script is still running after NEAR_TIMEOUT_FRACTION of `timeout_s`.
+        `on_near_timeout` is called if the script is still running after NEAR_TIMEOUT_FRACTION of `timeout_s`. If this
+        task is cancelled, only the process group is killed: a script may have detached a job that restarts the daemon.
         """
         try:
             with self._waiting:
-                await self._communicate(NEAR_TIMEOUT_FRACTION * timeout_s, EOF_GRACE_S)
-                if not self._exited:
+                await self._communicate(self._has_exited, NEAR_TIMEOUT_FRACTION * timeout_s)
+                if not self._has_exited():
                     on_near_timeout()
-                    await self._communicate((1 - NEAR_TIMEOUT_FRACTION) * timeout_s, EOF_GRACE_S)
-            if self._waiting.cancel_called:
-                with trio.CancelScope(shield=True):
-                    await self._terminate_and_verify()
-            elif self._keeps_jobs and self._exited and self._output_fd != _CLOSED:
+                    await self._communicate(self._has_exited, (1 - NEAR_TIMEOUT_FRACTION) * timeout_s)
+            is_cancelled = self._waiting.cancel_called
+            timed_out = not is_cancelled and not self._has_exited()
+            if is_cancelled or timed_out:
+                await self.termination.run(CANCEL_GRACE_S if is_cancelled else TERM_GRACE_S)
+            with trio.CancelScope(shield=True):  # The result must not be discarded, because it may be a failure.
+                await self._communicate(lambda: self._output_fd == _CLOSED, EOF_GRACE_S)
+        finally:
+            with trio.CancelScope(shield=True):
+                await self._clean_up()
+        return self._result(timed_out)
+
+    async def _clean_up(self) -> None:
+        try:
+            if not self._has_exited() and not self.termination.has_begun:
+                await self._kill_group()
+            elif self._output_fd != _CLOSED and (self._keeps_jobs or self.termination.awaits_transaction):
                 await _discard_output(self._output_fd)
         finally:
-            timed_out = not self._exited
-            if timed_out:
-                with trio.CancelScope(shield=True):
-                    await self._terminate()
             self._close_descriptors()
-            status = self._reap()
-        output = bytes(memoryview(self._tail)[-self._kept_bytes :])
-        self._tail = bytearray()  # The caller may hold on to this object.
-        return ProcessResult(
-            status=status,
-            output=output,
-            duration_s=trio.current_time() - self._started_at,
-            timed_out=timed_out,
-            left_out=self._received_bytes - len(output),
-        )
+            self._subreaper.close()
 
-    def is_running(self) -> bool:
-        return not self._exited
+    def _result(self, timed_out: bool) -> ProcessResult:
+        """Return the result, and release the output. An abandoned script counts as killed."""
+        status = -signal.SIGKILL if self._subreaper.status is None else self._subreaper.status
+        duration_s = trio.current_time() - self._started_at
+        result = ProcessResult(status, bytes(self._tail), duration_s, timed_out, self._received_bytes - len(self._tail))
+        self._tail = bytearray()  # The caller may hold on to this object.
+        if self.termination.has_killed_transaction:
+            result = result.with_note(to_bytes(REPAIR_ADVICE))
+        if self.termination.failure:
+            result = result.with_note(to_bytes(self.termination.failure))
+        return result.cut_to(self._kept_bytes)
+
+    def _has_exited(self) -> bool:
+        return self._subreaper.status is not None
+
+    def has_ended_by_itself(self) -> bool:
+        return self._has_exited() and not self.termination.has_begun
 
     def cancel(self) -> None:
-        """Make `finish` kill the process group now."""
+        """Make `finish` end the script's processes now."""
         self._waiting.cancel()
 
     def read(self, offset: int, size: int) -> Piece:
@@ -218,35 +237,20 @@ class ScriptProcess:
         start = max(offset - dropped, 0)
         return Piece(dropped + start, bytes(self._tail[start : start + size]))
 
-    async def _communicate(self, timeout_s: float, eof_grace_s: float) -> None:
-        """Write input and read output until the child has exited and its output has ended, or for `timeout_s`.
-
-        When the child exits, `eof_grace_s` replaces the remaining timeout.
-        """
-        with trio.move_on_after(timeout_s) as scope:
-            while self._output_fd != _CLOSED or not self._exited:
-                await self._wait_for_activity()
-                for descriptor, _ in self._epoll.poll(0):
-                    if descriptor == self._output_fd:
-                        await self._read_output()
-                    elif descriptor == self._input_fd:
-                        self._write_input()
-                if not self._exited and self._poll_exit():
-                    scope.deadline = trio.current_time() + eof_grace_s
-                    # The result is known now. A cancellation must not discard it, because it may be a failure.
-                    scope.shield = True
-
-    async def _wait_for_activity(self) -> None:
-        """Wait until a descriptor is ready. Without a pidfd, return after POLL_INTERVAL_S at the latest."""
-        with trio.move_on_after(POLL_INTERVAL_S if self._pidfd == _CLOSED else inf):
-            await trio.lowlevel.wait_readable(self._epoll.fileno())
-
-    def _poll_exit(self) -> bool:
-        """Record and return whether the child has exited, without reaping it."""
-        self._exited = os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
-        if self._exited and self._pidfd != _CLOSED:
-            self._epoll.unregister(self._pidfd)
-        return self._exited
+    async def _communicate(self, is_done: Callable[[], bool], timeout_s: float) -> None:
+        """Write input, and read output and the subreaper's reports, until `is_done` or for `timeout_s`."""
+        with trio.move_on_after(timeout_s):
+            while not is_done():
+                await trio.lowlevel.wait_readable(self._epoll.fileno())
+                ready = dict(self._epoll.poll(0))
+                if self._output_fd in ready:
+                    await self._read_output()
+                if self._input_fd in ready:
+                    self._write_input()
+                if self._subreaper.descriptor in ready:
+                    self._subreaper.read_report()
+                    if self._subreaper.has_exited:
+                        self._epoll.unregister(self._subreaper.descriptor)
 
     async def _read_output(self) -> None:
         """Read one piece of output into the kept tail, and close the pipe at its end."""
@@ -274,41 +278,19 @@ class ScriptProcess:
         os.close(self._input_fd)
         self._input_fd = _CLOSED
 
-    async def _terminate(self) -> None:
+    async def _kill_group(self) -> None:
         """Send SIGTERM to the process group, then SIGKILL when the script's output ends or after TERM_GRACE_S."""
-        self._signal_group(signal.SIGTERM)
-        await self._communicate(TERM_GRACE_S, TERM_GRACE_S)
-        self._signal_group(signal.SIGKILL)
-        await self._communicate(KILL_GRACE_S, eof_grace_s=0.0)
-
-    async def _terminate_and_verify(self) -> None:
-        """Do what `_terminate` does, but also wait for processes that write elsewhere, and set `survivors`."""
-        for number, grace_s in ((signal.SIGTERM, TERM_GRACE_S), (signal.SIGKILL, KILL_GRACE_S)):
-            pids = {*self.survivors, *processes_of(self.pid)}
-            self._signal_group(number)
-            deadline = trio.current_time() + grace_s
-            await self._communicate(grace_s, EOF_GRACE_S)
-            while any(map(is_alive, pids)) and trio.current_time() < deadline:
-                await trio.sleep(POLL_INTERVAL_S)
-                await self._communicate(POLL_INTERVAL_S, EOF_GRACE_S)
-            self.survivors = sorted(filter(is_alive, pids))
-
-    def _signal_group(self, number: signal.Signals) -> None:
-        """Signal the child's process group, whose ID cannot be reused until the child has been reaped."""
-        with suppress(OSError):  # The group is empty or belongs to another user.
-            os.killpg(self.pid, number)
-
-    def _reap(self) -> int:
-        """Collect the child and return its status, as in `ProcessResult`. An abandoned child counts as killed."""
-        pid, wait_status = os.waitpid(self.pid, os.WNOHANG)
-        return os.waitstatus_to_exitcode(wait_status) if pid else -signal.SIGKILL
+        self._subreaper.signal_group(signal.SIGTERM)
+        await self._communicate(lambda: self._has_exited() and self._output_fd == _CLOSED, TERM_GRACE_S)
+        self._subreaper.signal_group(signal.SIGKILL)
+        await self._communicate(self._has_exited, KILL_GRACE_S)
 
     def _close_descriptors(self) -> None:
         self._epoll.close()
-        for descriptor in (self._input_fd, self._output_fd, self._pidfd):
+        for descriptor in (self._input_fd, self._output_fd):
             if descriptor != _CLOSED:
                 os.close(descriptor)
-        self._input_fd = self._output_fd = self._pidfd = _CLOSED
+        self._input_fd = self._output_fd = _CLOSED
 
 
 async def _discard_output(descriptor: int) -> None:
@@ -343,4 +325,6 @@ def _spawn(script: str, environment: Mapping[bytes, bytes], standard_fds: Sequen
         script = f"exec {script}"
     argv = [*prefix, "/bin/sh", "-c", script]
     actions = [(os.POSIX_SPAWN_DUP2, source, target) for target, source in enumerate(standard_fds)]
-    return os.posix_spawn(argv[0], argv, environment, file_actions=actions, setpgroup=0, setsigdef=_RESET_SIGNALS)
+    return os.posix_spawn(
+        argv[0], argv, environment, file_actions=actions, setpgroup=0, setsigmask=(), setsigdef=_RESET_SIGNALS
+    )

@@ -1,36 +1,77 @@
-"""Finds the processes of a script in /proc, so that a cancel can verify that they have ended."""
+"""Finds the processes of a script in /proc, and among them those that a package transaction needs.
+
+dpkg dies of SIGTERM at once, after which apt refuses to work until an administrator has repaired the packages. A
+transaction is recognized by its lock files, so that a download or a listing does not count as one.
+"""
 
 from __future__ import annotations
 
 import os
 from collections import defaultdict
+from contextlib import suppress
+from dataclasses import dataclass
+
+_SIGNAL_FORWARDERS = (b"runuser", b"su", b"sudo", b"timeout")  # These pass SIGTERM on to their command.
 
 
-def processes_of(group: int) -> list[int]:
-    """Return the IDs of the live processes in a process group, and of their descendants outside of it."""
-    found = []
+@dataclass(frozen=True, slots=True)
+class Process:
+    pid: int
+    parent: int
+    group: int
+    name: bytes
+
+
+def descendants(ancestor: int) -> list[Process]:
+    """Return the descendants of a process, each after its parent. Raises OSError."""
     children = defaultdict(list)
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
-        if ids := _parent_and_group(pid):
-            parent, its_group = ids
-            if its_group == group:
-                found.append(pid)
-            else:
-                children[parent].append(pid)
-    for pid in found:  # The list grows while it is read.
-        found.extend(children.pop(pid, ()))
+        with suppress(OSError, ValueError), open(f"/proc/{pid}/stat", "rb") as file:
+            name, _, fields = file.read().partition(b"(")[2].rpartition(b")")
+            parent, group = map(int, fields.split()[1:3])
+            children[parent].append(Process(pid, parent, group, name))
+    found = children.pop(ancestor, [])
+    for process in found:  # The list grows while it is read.
+        found.extend(children.pop(process.pid, ()))
     return found
 
 
-def is_alive(pid: int) -> bool:
-    """Return True unless the process has ended. Unlike a signal, this does not count a zombie."""
-    return _parent_and_group(pid) is not None
+def package_transaction(processes: list[Process]) -> set[int]:
+    """Return the IDs of those `descendants` whose end would interrupt a package manager that is changing packages."""
+    files = {process.pid: _open_files(process.pid) for process in processes}
+    needed: set[int] = set()
+    for process in processes:
+        if process.parent in needed or _is_changing_packages(process, files[process.pid]):
+            needed.add(process.pid)
+    lineage = set(needed)
+    for process in reversed(processes):
+        if process.pid in lineage:
+            lineage.add(process.parent)
+            if process.name in _SIGNAL_FORWARDERS:
+                needed.add(process.pid)
+    outputs = {files[pid].get("1") for pid in needed}
+    for process in processes:  # Without the rest of its pipeline, dpkg would die of SIGPIPE.
+        source = files[process.pid].get("0", "")
+        if source.startswith("pipe:") and source in outputs:
+            needed.add(process.pid)
+            outputs.add(files[process.pid].get("1"))
+    return needed
 
 
-def _parent_and_group(pid: int) -> tuple[int, int] | None:
-    try:
-        with open(f"/proc/{pid}/stat", "rb") as file:
-            state, parent, group, *_ = file.read().rpartition(b")")[2].split()
-    except (OSError, ValueError):
-        return None
-    return None if state == b"Z" else (int(parent), int(group))
+def _is_changing_packages(process: Process, files: dict[str, str]) -> bool:
+    paths = set(files.values())
+    names = set(map(os.path.basename, paths))
+    if ".rpm.lock" in names or (process.name == b"dpkg" and "lock" in names):
+        return True
+    # apt holds both of dpkg's locks while it downloads, and only this one from its first call of dpkg to its last.
+    return any(path.endswith("/lock-frontend") and path.removesuffix("-frontend") not in paths for path in paths)
+
+
+def _open_files(pid: int) -> dict[str, str]:
+    """Return what each descriptor of a process refers to, as far as this process may know."""
+    files = {}
+    with suppress(OSError):
+        for descriptor in os.listdir(f"/proc/{pid}/fd"):
+            with suppress(OSError):
+                files[descriptor] = os.readlink(f"/proc/{pid}/fd/{descriptor}")
+    return files

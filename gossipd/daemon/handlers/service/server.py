@@ -54,7 +54,7 @@ from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.system.systemd import Notifier
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks
-from gossipd.model.exec_payload import run_to_cancel
+from gossipd.model.exec_payload import is_control_request
 from gossipd.model.live_output import decode_piece_request
 
 IDLE_S = 30.0  # The service exits after this long without work. systemd starts it again for the next request.
@@ -274,8 +274,8 @@ class HandlerService:
     async def _run_when_due(self, handler: Handler, request: Request, uid: int) -> ProcessResult:
         """Wait for the runs ahead and for a free slot, and run the script. Raises HandlerError."""
         is_query = request.event[0] == QUERY
-        if handler.signers and run_to_cancel(request.event[1], request.stdin):
-            return await self._run_now(handler, request)  # It must not wait for the command that it ends.
+        if handler.signers and is_control_request(request.event[1], request.stdin):
+            return await self._run_now(handler, request)
         waits = is_query and self._order.would_wait(handler, None)
         async with self._order.enqueue(handler, request.members):
             waits = waits or not self._slots.value

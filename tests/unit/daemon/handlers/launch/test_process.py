@@ -14,7 +14,7 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.daemon.handlers.launch import process
+from gossipd.daemon.handlers.launch import process, termination
 from gossipd.daemon.handlers.launch.process import (
     EOF_GRACE_S,
     FLOOD_BYTES,
@@ -207,24 +207,10 @@ async def test_a_cancellation_after_the_exit_does_not_discard_the_result(tmp_pat
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(finish)
-        await until(lambda: child._exited)
+        await until(child.has_ended_by_itself)
         nursery.cancel_scope.cancel()
         (tmp_path / "go").touch()
     assert [(result.status, result.timed_out) for result in results] == [(3, False)]
-
-
-@in_real_time
-@pytest.mark.parametrize("missing", ["in the kernel", "in Python"])
-async def test_an_exit_is_noticed_without_pidfds(monkeypatch, missing):
-    def old_kernel(pid: int) -> int:
-        raise OSError(38, "Function not implemented")
-
-    if missing == "in Python":
-        monkeypatch.delattr(os, "pidfd_open", raising=False)
-    else:
-        monkeypatch.setattr(os, "pidfd_open", old_kernel, raising=False)
-    assert (await run("sleep 0.05; echo x; exit 2")).status == 2
-    assert (await run("exec sleep 30", timeout_s=0.05)).describe() == "signal=SIGTERM"
 
 
 @in_real_time
@@ -260,10 +246,10 @@ def test_only_term_and_int_from_outside_count_as_stop_signals(status, timed_out,
 @in_real_time
 async def test_a_program_named_by_its_path_reports_the_signal_that_killed_it(tmp_path):
     program = tmp_path / "program"
-    program.write_text("#!/bin/sh\necho $PPID\nkill -KILL $$\n")
+    program.write_text("#!/bin/sh\ncat /proc/$PPID/comm\nkill -KILL $$\n")
     program.chmod(0o755)
     result = await run(str(program))
-    assert (result.status, int(result.output)) == (-signal.SIGKILL, os.getpid())
+    assert (result.status, result.output) == (-signal.SIGKILL, b"script-reaper\n")
     missing = await run(str(tmp_path / "missing"))
     assert missing.status == 127 and b"missing: not found" in missing.output
 
@@ -316,11 +302,10 @@ async def test_a_script_that_may_not_be_signalled_is_abandoned_and_counts_as_kil
 
     monkeypatch.setattr(os, "killpg", refuse)
     monkeypatch.setattr(process, "TERM_GRACE_S", 0.0)
-    monkeypatch.setattr(process, "KILL_GRACE_S", 0.0)
+    monkeypatch.setattr(termination, "KILL_GRACE_S", 0.0)
     child = ScriptProcess("exec sleep 30", ENVIRONMENT, b"")
     try:
         result = await child.finish(0.0, lambda: None)
     finally:
         os.kill(child.pid, signal.SIGKILL)
-        os.waitpid(child.pid, 0)
     assert (result.status, result.timed_out) == (-signal.SIGKILL, True)

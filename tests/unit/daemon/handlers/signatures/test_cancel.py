@@ -1,9 +1,10 @@
-"""Following and cancelling signed commands, with and without the handler service."""
+"""Listing, following and cancelling signed commands, with and without the handler service."""
 
 from __future__ import annotations
 
 import os
 import signal
+import time
 from dataclasses import replace
 
 import pytest
@@ -11,12 +12,13 @@ import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.dispatch import executor
-from gossipd.daemon.handlers.launch import local_launcher, process
+from gossipd.daemon.handlers.launch import local_launcher, process, termination
 from gossipd.daemon.handlers.launch.running_commands import CANCELS_KEPT_MAX, RunningCommands
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import server
 from gossipd.daemon.handlers.service.protocol import decode_output, encode_reply
-from gossipd.model.exec_payload import cancel_payload
+from gossipd.model.command_list import LIST_PAYLOAD, LISTED_CHARACTERS_MAX, RunningCommand, decode_list
+from gossipd.model.exec_payload import cancel_payload, compose_payload
 from gossipd.model.live_output import PieceRequest
 from tests.support.processes import WAIT_S
 from tests.support.virtual import in_real_time
@@ -26,11 +28,15 @@ ID = "0123456789abcdef"
 CANCEL = cancel_payload(ID)
 
 
-async def start(daemon, script: bytes, offset: int = 0) -> bytes:
+def start_true(commands, run_id, handler):
+    return commands.start(RunningCommand(run_id, "ann", 0, ""), handler, lambda: process.ScriptProcess("true", {}, b""))
+
+
+async def start(daemon, script: bytes, offset: int = 0, run_id: str = ID) -> bytes:
     """Start a command, and return its token once it has written something at `offset`."""
-    token = daemon.send(script, a_key().sign(script, nonce=ID))
+    token = daemon.send(script, a_key().sign(script, nonce=run_id))
     with trio.fail_after(WAIT_S):
-        while not (await daemon.dispatcher.read_output(PieceRequest(ID, offset, 1))).data:
+        while not (await daemon.dispatcher.read_output(PieceRequest(run_id, offset, 1))).data:
             await trio.sleep(0.005)
     return token
 
@@ -52,6 +58,26 @@ async def test_a_cancel_needs_a_signature_waits_for_nothing_and_fails_the_comman
 
 
 @in_real_time
+async def test_the_list_needs_a_signature_waits_for_nothing_and_has_no_input(machine, with_service, monkeypatch):
+    monkeypatch.setattr(executor, "CHILDREN_MAX", 1)
+    monkeypatch.setattr(server, "RUNS_MAX", 1)
+
+    async def listed():
+        return decode_list((await daemon.ask(LIST_PAYLOAD, a_key().sign(LIST_PAYLOAD)))[1].encode())
+
+    async with machine.daemon(with_service) as daemon:
+        for script in ("echo; exec sleep 50", "echo; exec sleep 50 #" + "\u00e4" * LISTED_CHARACTERS_MAX):
+            run_id, before = f"{len(script):016x}", int(time.time())
+            await start(daemon, compose_payload(script.encode(), b"secret"), run_id=run_id)
+            await daemon.refusal(LIST_PAYLOAD, b"")
+            (command,) = await listed()
+            assert command == (run_id, "alice", command.started, script[:LISTED_CHARACTERS_MAX])
+            assert before <= command.started <= time.time()
+            await daemon.ask(cancel_payload(run_id), a_key().sign(cancel_payload(run_id)))
+            assert await listed() == []
+
+
+@in_real_time
 async def test_a_cancel_that_overtakes_its_command_keeps_only_that_from_starting(machine, with_service):
     async with machine.daemon(with_service) as daemon:
         assert await daemon.ask(CANCEL, a_key().sign(CANCEL)) == (0, "")
@@ -65,24 +91,25 @@ async def test_only_the_latest_cancels_are_remembered():
     commands, handler = RunningCommands(), Handler((), "sh", signers="/keys")
     for number in range(CANCELS_KEPT_MAX + 1):
         await commands.cancel(str(number), handler, b"ann")
-    finishes = [commands.start(run_id, handler, lambda: process.ScriptProcess("true", {}, b"")) for run_id in "01"]
+    finishes = [start_true(commands, run_id, handler) for run_id in "01"]
     assert [(await finish(WAIT_S, print)).status for finish in finishes] == [0, 127]
 
 
 @in_real_time
 async def test_the_signer_of_another_handler_cancels_nothing():
     commands, handler = RunningCommands(), Handler((), "sh", signers="/keys")
-    finish = commands.start(ID, handler, lambda: process.ScriptProcess("true", {}, b""))
+    finish = start_true(commands, ID, handler)
     assert (await commands.cancel(ID, replace(handler, user="www", signers="/others"), b"eve")).status == 1
     assert (await finish(WAIT_S, print)).succeeded
 
 
 @in_real_time
-async def test_a_process_that_has_left_the_group_is_not_reported_as_cancelled(machine, monkeypatch):
-    monkeypatch.setattr(process, "TERM_GRACE_S", 0.02)
-    monkeypatch.setattr(process, "KILL_GRACE_S", 0.02)
+async def test_a_process_that_cannot_be_signalled_is_not_reported_as_cancelled(machine, monkeypatch):
+    monkeypatch.setattr(process, "CANCEL_GRACE_S", 0.02)
+    monkeypatch.setattr(termination, "KILL_GRACE_S", 0.02)
+    monkeypatch.setattr(os, "killpg", lambda group, number: None)
     async with machine.daemon(False) as daemon:
-        token = await start(daemon, b"setsid sh -c 'echo $$; exec sleep 50 >&- 2>&-' & wait\n")
+        token = await start(daemon, b"echo $$; exec sleep 50 >&- 2>&-\n")
         status, output = await daemon.ask(CANCEL, a_key().sign(CANCEL))
         pid = (await daemon.result(token))[1].split()[0]
         os.kill(int(pid), signal.SIGKILL)
