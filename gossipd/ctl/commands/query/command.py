@@ -25,6 +25,10 @@ from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, warn, warn_verbatim
 from gossipd.ctl.text.progress import Progress
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
 SIGNAL_COPY_S = 0.1  # a signal that follows another within this time is not a second Ctrl-C
 
 
@@ -36,16 +40,28 @@ def run(arguments: Arguments) -> int:
 
 
 def run_query(
-    arguments: Arguments, options: QueryOptions, name: str, payload: bytes | None, typed_payload: bytes | None
+    arguments: Arguments,
+    options: QueryOptions,
+    name: str,
+    payload: bytes | None,
+    typed_payload: bytes | None,
+    create_sender: Callable[[Request, View, Reporter], QuerySender] | None = None,
 ) -> int:
-    """Do the work of `run`, for the other commands too. The command that resumes a run repeats `typed_payload`."""
+    """Do the work of `run`, for the other commands too. The command that resumes a run repeats `typed_payload`.
+
+    `create_sender` is for a request that takes more than one query.
+    """
     preload(is_rolling=options.plan is not None, is_signed=options.is_signed)
     request = options.request(name, payload)
-    if arguments.flag("dry_run"):
+    if arguments.flag("dry_run") and not options.is_diff:
         return _dry_run(arguments, options, request)
     reporter = Reporter()
     view = _choose_view(arguments, options, name, reporter.progress)
-    with QuerySender(lambda: connect(arguments), request, view) as sender:
+    if create_sender:
+        sender = create_sender(request, view, reporter)
+    else:
+        sender = QuerySender(lambda: connect(arguments), request, view)
+    with sender:
         _interrupt_on_signals()
         with reporter.progress:
             targets = select_targets(arguments, options, sender.client)

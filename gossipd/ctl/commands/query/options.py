@@ -30,7 +30,9 @@ class QueryOptions:
         self.requires_handler = self.is_exec or arguments.flag("require_handler")
         self.ack = not arguments.flag("no_ack")
         self.tags = _read_filters(arguments)
-        self.plan = _read_plan(arguments, self.requires_handler)
+        self.is_diff = arguments.flag("diff")
+        plan = _read_plan(arguments, self.requires_handler)
+        self.plan = None if self.is_diff else plan  # a comparison changes nothing, so it needs no batches or pauses
         self.key_source = "--key" if arguments.text("key") else KEY_VARIABLE
         self._key_file = arguments.text("key") or os.environ.get(KEY_VARIABLE, "")
         self._relay_factor = arguments.integer("relay_factor", default=0, minimum=0, maximum=RELAY_FACTOR_MAX)

@@ -21,6 +21,7 @@ class Reporter:
 
     def __init__(self) -> None:
         self.progress = Progress(self._describe)
+        self.activity = ""  # if set, the message begins with it, as in "sending piece 3 of 24"
         self._sender: QuerySender | None = None
         self._names: list[str] = []  # the members of all batches
         self._steps: StepMessages | None = None  # created at the first event, because it is slow to import
@@ -46,6 +47,8 @@ class Reporter:
         ended = len(sender.ended)
         # More members than expected may respond, if some have joined in the meantime.
         parts = [f"{ended} of {max(len(self._names), ended)} ended" if self._names else f"{ended} ended"]
+        if self.activity:
+            parts.insert(0, self.activity)
         if self._steps and self._steps.batch_label:
             parts.append(self._steps.batch_label)
         if sender.failed:

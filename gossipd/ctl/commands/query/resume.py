@@ -40,8 +40,9 @@ REPEATED_OPTIONS = (
     "key",
     "input",
     "output_dir",
+    "check",
 )
-REPEATED_FLAGS = ("sign", "require_handler", "force", "keep_order", "follow", "allow_private")
+REPEATED_FLAGS = ("sign", "require_handler", "force", "keep_order", "follow", "allow_private", "in_place", "backup")
 FILTERS = ("tag", "service", "exclude")
 STANDBY_NOTE = (
     "note: if an earlier deploy has broken the service, repair it first, because going on may take its last server "

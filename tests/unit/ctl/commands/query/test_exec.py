@@ -16,6 +16,7 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.client.calls import BODY_BYTES_MAX
+from gossipd.client.operations.copy_script import FILE_BYTES_MAX
 from gossipd.client.operations.signing_errors import (
     KeygenFailed,
     KeygenMissing,
@@ -446,6 +447,9 @@ def test_exec_says_when_it_waits_for_a_script_from_the_terminal(ctl, monkeypatch
         ("copy missing /x", "No such file"),
         ("copy plain web1:/x", "must begin with /"),
         ("copy plain '/x\r'", "invisible"),
+        ("copy --check '' plain /x", "empty"),
+        ("copy --check ' ' plain /x", "empty"),
+        ("copy --diff group /x", "not readable by all"),
         ("copy --tag role= plain /x", "is empty"),
         ("cancel 1234", "is not the ID"),
         ("exec --follow --json -- true", "cannot be combined"),
@@ -455,17 +459,19 @@ def test_exec_says_when_it_waits_for_a_script_from_the_terminal(ctl, monkeypatch
 def test_a_mistake_in_copy_cancel_or_follow_sends_nothing(ctl, cluster, home, monkeypatch, line, cause):
     monkeypatch.chdir(home)
     (home / "link").symlink_to("id_ed25519")
-    files = {"plain": b"", "group": b"", "exposed": (home / "link").read_bytes(), "large": bytes(INPUT_BYTES_MAX + 1)}
+    files = {"plain": b"", "group": b"", "exposed": (home / "link").read_bytes(), "large": b""}
     for name, content in files.items():
         (home / name).write_bytes(content)
         (home / name).chmod(0o640 if name == "group" else 0o644)
+    os.truncate(home / "large", FILE_BYTES_MAX + 1)
     code, _, err = ctl(*shlex.split(line))
     assert (code, cluster.sent) == (2, []) and cause in err
 
 
 def test_a_stopped_copy_of_a_private_file_is_resumed_with_the_same_file(ctl, cluster):
     cluster.machines["web3"].outcome = "failed"
-    err = ctl("copy", "--batch=3", "--allow-private", "~/.ssh/id_ed25519", "/a b")[2]
+    options = ["--allow-private", "--in-place", "--backup", "--check=test -s '{}'"]
+    err = ctl("copy", "--batch=3", *options, "~/.ssh/id_ed25519", "/a b")[2]
     ctl(*shlex.split(err.partition("To resume: gossipctl ")[2]))
     first, _, resumed = cluster.sent
     assert (resumed.payload, statement_of(resumed.signature)["nodes"]) == (first.payload, ["web3"])

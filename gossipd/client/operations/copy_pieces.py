@@ -1,0 +1,172 @@
+"""Sends a file that does not fit one query, as a series of signed commands that any handler for exec can run.
+
+The request of a `PieceSender` is the offer of the file. After it, the members that need the file get each piece, and
+then the command that installs it. To `run_at_once`, `run_in_batches` and the receiver, the series looks like one query
+in which each member has one result: that of the step at which it has left the series.
+
+Each batch gets its own series, so nothing waits on a member during a pause. The signatures name the same members as
+that of the offer, and are therefore used again for the next batch. Only one piece is under way at a time, which keeps
+the copy far from the daemons' limits on blobs and on waiting queries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import copy as shallow_copy
+from enum import Enum, auto
+
+from gossipd.client.blocking import Answer, Client, ClientError, Query
+from gossipd.client.operations.arrivals import Receiver
+from gossipd.client.operations.copy_script import STAGE_IDLE_S, Copy, install_payload, is_unchanged, piece_payload
+from gossipd.client.operations.query_progress import Report
+from gossipd.client.operations.query_sender import Interruption, QueryResult, QuerySender, Request
+from gossipd.client.operations.signing import Signer
+from gossipd.client.operations.signing_errors import SigningError
+from gossipd.model.statement import Statement, parse_statement, split_signature
+from gossipd.text import to_bytes, to_text
+
+PIECE_TIMEOUT_S = STAGE_IDLE_S / 2  # a member that hangs must not hold up the others until their stages are removed
+NOT_COPIED_STATUS = 1  # as from `fail` in the script
+
+
+class _Step(Enum):
+    OFFER = auto()
+    PIECE = auto()
+    INSTALL = auto()
+
+
+class PieceSender(QuerySender):
+    """The sender of a signed request with the `offer_payload` of `copy`.
+
+    `on_piece` is called with the number of each piece before it is signed and sent, and with 0 after the last one.
+    """
+
+    def __init__(
+        self,
+        connect: Callable[[], Client],
+        request: Request,
+        receiver: Receiver,
+        copy: Copy,
+        report: Report,
+        on_piece: Callable[[int], None],
+    ) -> None:
+        super().__init__(connect, request, receiver)
+        self._offer = request
+        self._copy = copy
+        self._report = report
+        self._on_piece = on_piece
+        self._signers: dict[bytes, Signer] = {}  # by payload
+        self._step = _Step.OFFER
+        self._waiting: set[str] = set()  # the members of this series that need the file, and have no result yet
+        self._dropped: list[str] = []  # those that needed it, but will not be asked to install it
+        self._piece_results: dict[str, Answer] = {}
+
+    def send(self, nodes: list[str], tags: dict[str, str], label: str = "", signature: bytes = b"") -> QueryResult:
+        """Send the whole series. Raises what `QuerySender.send` does, but only for the offer."""
+        self._step = _Step.OFFER
+        self._waiting = set()
+        self._dropped = []
+        offer = super().send(nodes, tags, label, signature)
+        needy = set(self._waiting)
+        last = QueryResult(Query(iter(())), None, offer.interruption)
+        try:
+            if needy and not offer.interruption:
+                last = self._transfer(parse_statement(split_signature(signature)[0]), label) or last
+        except (KeyboardInterrupt, ClientError) as error:
+            last.interruption = error
+        except SigningError as error:
+            last.interruption = ClientError(f"cannot sign the rest of the copy: {error}")
+        finally:
+            self.request = self._offer
+        if self._step is not _Step.INSTALL:
+            for name in sorted(self._waiting):
+                self._drop(name, "the transfer was interrupted")
+            if self._fetcher is not None:  # it holds the results of the dropped members
+                last.interruption = self._fetcher.finish(interrupted=False) or last.interruption
+        return QueryResult(self._merge(offer.query, last.query, needy), offer.silent, last.interruption)
+
+    def _transfer(self, statement: Statement, label: str) -> QueryResult | None:
+        """Send the pieces, and return the result of the installation, or None if no member is left for it."""
+        self._step = _Step.PIECE
+        has_timed_out = self.has_timed_out
+        try:
+            for number in range(1, self._copy.piece_count + 1):
+                self._on_piece(number)
+                if interruption := self._send_piece(number, statement, label):
+                    raise interruption
+                if not self._waiting:
+                    return None
+        finally:
+            self.has_timed_out = has_timed_out
+            self._on_piece(0)
+        signature = self._prepare(install_payload(self._copy, self._offer.run_id), self._offer.timeout_s, statement)
+        self._step = _Step.INSTALL
+        result = super().send(sorted(self._waiting), {}, label, signature)
+        self.has_timed_out |= has_timed_out
+        return result
+
+    def _send_piece(self, number: int, statement: Statement, label: str) -> Interruption | None:
+        """Send a piece to the waiting members, and drop those that do not confirm it."""
+        piece = f"piece {number} of {self._copy.piece_count}"
+        timeout_s = min(self._offer.timeout_s or PIECE_TIMEOUT_S, PIECE_TIMEOUT_S)
+        signature = self._prepare(piece_payload(self._copy, self._offer.run_id, number), timeout_s, statement)
+        self._piece_results = {}
+        result = super().send(sorted(self._waiting), {}, f"{label}, {piece}" if label else piece, signature)
+        for name in sorted(self._waiting):
+            answer = self._piece_results.get(name)
+            if answer is not None and answer.failed:
+                self._drop(name, f"{piece} failed: {to_text(answer.payload or b'').strip() or 'there is no output'}")
+            elif answer is None and not result.interruption:
+                self._drop(name, f"the member did not confirm {piece}")
+        return result.interruption
+
+    def _prepare(self, payload: bytes, timeout_s: float, statement: Statement) -> bytes:
+        """Make `payload` the request, and return a signature with the conditions of `statement`."""
+        self.request = shallow_copy(self._offer)
+        self.request.payload = payload
+        self.request.timeout_s = timeout_s
+        if payload not in self._signers:
+            valid_s = statement.expires - statement.signed
+            self._signers[payload] = Signer(self.client, self.request, statement.tags, valid_s, self._report)
+        signer = self._signers[payload]
+        if signer.is_due():
+            signer.sign(statement.nodes)
+        return signer.signature
+
+    def _receive(self, answer: Answer) -> None:
+        """Pass on only a member's first acknowledgement, and the result with which it leaves the series."""
+        is_result = not (answer.ack or answer.running)
+        match self._step:
+            case _Step.OFFER if is_result and not answer.failed and not is_unchanged(answer.payload or b""):
+                self._waiting.add(answer.node)
+            case _Step.OFFER:
+                if is_result:
+                    self._waiting.discard(answer.node)
+                super()._receive(answer)
+            case _Step.PIECE if is_result:
+                self._piece_results[answer.node] = answer
+            case _Step.INSTALL if is_result:
+                super()._receive(answer)
+
+    def _drop(self, name: str, reason: str) -> None:
+        """Give a waiting member the result with which its script would report a failure."""
+        self._waiting.remove(name)
+        self._dropped.append(name)
+        output = to_bytes(f"not copied: {reason}\n")
+        super()._receive(Answer({"Type": "result", "From": name, "Status": NOT_COPIED_STATUS, "Payload": output}))
+
+    def _merge(self, offer: Query, install: Query, needy: set[str]) -> Query:
+        """Return the outcome of the series. That of the offer counts only for members that are not `needy`."""
+
+        def settled(names: list[str]) -> list[str]:
+            return [name for name in names if name not in needy]
+
+        merged = Query(iter(()))
+        merged.acked = offer.acked
+        merged.answered = settled(offer.answered) + install.answered
+        merged.done = settled(offer.done) + install.done
+        merged.failed = offer.failed + self._dropped + install.failed
+        merged.running = settled(offer.running) + install.running
+        merged.declined = offer.declined + install.declined
+        merged.unsupported = offer.unsupported + install.unsupported
+        return merged
