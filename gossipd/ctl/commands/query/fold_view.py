@@ -18,8 +18,9 @@ from gossipd.ctl.commands.query.views import (
 )
 from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import BOLD, RED, colored, colors_wanted
+from gossipd.ctl.text.redrawn_lines import flatten, output_text
 from gossipd.model.ranges import fold, name_order
-from gossipd.text import display_width, printable, to_text
+from gossipd.text import display_width, printable, to_bytes, to_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -28,22 +29,28 @@ if TYPE_CHECKING:
 MARGIN = "  "
 HEADING_LINES_MAX = 3  # on a terminal, how many lines the names above an output may fill, unless it is a failure
 
+_Key = tuple[str, bytes | str, int, bool]
+
 
 class _Group:
-    """The members whose handlers ended in the same way, with the same output. `answer` is that of the first."""
+    """The members whose handlers ended in the same way, and whose outputs look the same. `answer` is the first."""
 
     def __init__(self, answer: Answer) -> None:
         self.answer = answer
         self.failure = describe_failure(answer) if answer.failed else ""
         self.output = answer.payload or b""
+        self.shown = self.output
+        if b"\r" in self.output:  # a result that has grown, because its tabs became spaces, is not kept in memory
+            self.shown = min(to_bytes(flatten(to_text(self.output))), self.output, key=len)
+        self.has_crlf = b"\r\n" in self.output  # between copies of a file, this difference matters
         self.names: set[str] = set()
 
-    def key(self) -> tuple[str, bytes | str, int]:
+    def key(self) -> _Key:
         """Return a value that is equal for the answers that belong together."""
         if self.answer.reference:
             # The output was not fetched. Its hash identifies it, whereas the length of its end varies with the name.
-            return self.failure, self.answer.reference, self.answer.left_out + len(self.output)
-        return self.failure, self.output, self.answer.left_out
+            return self.failure, self.answer.reference, self.answer.left_out + len(self.output), False
+        return self.failure, self.shown, self.answer.left_out, self.has_crlf
 
     def may_differ(self) -> bool:
         """Return True if the members are not known to agree in the part of the output that is left out."""
@@ -51,7 +58,7 @@ class _Group:
         return len(self.names) > 1 and self.answer.left_out + len(self.output) > compared_bytes
 
     def text(self) -> str:
-        return to_text(self.output).removesuffix("\n")
+        return output_text(self.shown)
 
     def order(self) -> tuple[object, ...]:
         """Return a key that sorts successes first, then larger groups, then by name."""
@@ -67,7 +74,7 @@ class FoldView(View):
     def __init__(self, acks_requested: bool) -> None:
         super().__init__()
         self._acks_requested = acks_requested
-        self._groups: dict[tuple[str, bytes | str, int], _Group] = {}
+        self._groups: dict[_Key, _Group] = {}
         self._lines: MemberLines | None = None  # the layout for many members on a terminal
 
     def expect(self, targets: Targets) -> None:
@@ -91,9 +98,8 @@ class FoldView(View):
         explain_unknown(summary)
 
     def _format(self, group: _Group) -> Iterator[str]:
-        has_twin = (group.failure, group.output + b"\n", group.answer.left_out) in self._groups
-        needs_remark = has_twin and not group.output.endswith(b"\n")  # the two groups would look the same
-        if self._lines and len(group.names) == 1 and not group.answer.left_out and not needs_remark:
+        remarks = self._remarks(group)
+        if self._lines and len(group.names) == 1 and not group.answer.left_out and not remarks:
             notes = [f"failed, {group.failure}"] if group.failure else []
             yield from self._lines.format(group.answer.node, notes, group.text(), bool(group.failure))
             return
@@ -102,13 +108,26 @@ class FoldView(View):
         if group.answer.left_out:
             caveat = " (they may differ from member to member)" if group.may_differ() else ""
             yield f"{MARGIN}{describe_left_out(group.answer)}{caveat}\n"
-        if not group.output:
+        if not group.shown:
             return
         yield MARGIN
         yield from printable_pieces(group.text(), MARGIN)
         yield "\n"
-        if needs_remark:
-            yield f"{MARGIN}[no final newline]\n"
+        for remark in remarks:
+            yield f"{MARGIN}[{remark}]\n"
+
+    def _remarks(self, group: _Group) -> list[str]:
+        """Return what tells a group from others that would look the same."""
+
+        def exists(shown: bytes, has_crlf: bool) -> bool:
+            return (group.failure, shown, group.answer.left_out, has_crlf) in self._groups
+
+        remarks = []
+        if group.has_crlf and exists(group.shown, has_crlf=False):
+            remarks.append("CRLF line endings")
+        if not group.shown.endswith(b"\n") and any(exists(group.shown + b"\n", each) for each in (False, True)):
+            remarks.append("no final newline")
+        return remarks
 
     def _heading(self, group: _Group) -> list[str]:
         """Return the lines with the names of a group, their number, and how they have failed."""

@@ -19,12 +19,13 @@ from gossipd.ctl.commands.query.summary_text import format_with_ranges, range_ro
 from gossipd.ctl.commands.query.views import View, clause, describe_failure, printable_pieces, write_pieces
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.redrawn_lines import compact, flatten, flatten_unfinished
 from gossipd.ctl.text.short_names import shorten_names
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.model.live_output import CANNOT_FOLLOW, Piece
 from gossipd.text import printable
 
-HELD_CHARACTERS_MAX = 1 << 15  # an unfinished line that is longer than this is printed
+HELD_CHARACTERS_MAX = 1 << 15  # an unfinished line that is longer than this, without what is overwritten, is printed
 HELD_S = 1.5  # on a terminal, so is one that has waited this long, such as "Building... "
 OVERLAP_BYTES = 64  # how much of a result is compared with what has been received
 
@@ -38,7 +39,7 @@ class _Lines:
         self._offset = 0
         self._last_bytes = b""
         self._held = ""
-        self._was_broken = False  # whether a line was ended early, so that its own newline is still to come
+        self._shown: str | None = None  # if the line was printed early, what that has covered of `_held`
         self._decoder = getincrementaldecoder("utf-8")("surrogateescape")
 
     def add(self, piece: Piece) -> str:
@@ -51,17 +52,20 @@ class _Lines:
             self._offset += len(data)
             self._last_bytes = data[-OVERLAP_BYTES:]
             text += self._split(self._decoder.decode(data))
-        return text + self.release() if len(self._held) > HELD_CHARACTERS_MAX else text
+        if len(self._held) > HELD_CHARACTERS_MAX:
+            self._held = compact(self._held)
+        return text + self._break_line() if len(self._held) > HELD_CHARACTERS_MAX else text
 
     def _split(self, text: str) -> str:
-        if self._was_broken:
-            text = text.removeprefix("\n")
-        self._was_broken = text.endswith("\r")
-        lines, newline, rest = (self._held + text).replace("\r\n", "\n").replace("\r", "\n").rpartition("\n")
+        lines, newline, rest = (self._held + text).rpartition("\n")
         if newline or not self._held:
             self.held_since = monotonic()
         self._held = rest
-        return lines + newline
+        lines = flatten(lines + newline)
+        if newline and self._shown is not None:
+            lines = lines.removeprefix(f"{self._shown}\n")
+            self._shown = None
+        return lines
 
     def add_result(self, result: Piece) -> str:
         """Take the output in the member's result, which is an error message instead if the script's end is unknown."""
@@ -72,17 +76,30 @@ class _Lines:
         return self.add(result) + self.end()
 
     def release(self) -> str:
-        """Return the unfinished line."""
+        """Return the unfinished line. One that is being redrawn is kept, and returned again when it has changed."""
+        if "\r" not in self._held:
+            return self._break_line()
+        self.held_since = monotonic()
+        return self._show(flatten_unfinished(self._held))
+
+    def _break_line(self) -> str:
+        """Return the unfinished line, and let its rest begin a new one."""
         if not self._held:
             return ""
-        line, self._held = self._held, ""
-        self._was_broken = True
+        text = self._show(flatten(self._held))
+        self._held = self._shown = ""
+        return text
+
+    def _show(self, line: str) -> str:
+        if not line or line == self._shown:
+            return ""
+        self._shown = line
         return f"{line}\n"
 
     def end(self) -> str:
         """Return the unfinished line, including an unfinished character."""
         self._held += self._decoder.decode(b"", final=True)
-        return self.release()
+        return self._break_line()
 
 
 class FollowView(View):

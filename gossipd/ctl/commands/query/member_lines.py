@@ -15,9 +15,10 @@ from gossipd.ctl.commands.query.views import (
 )
 from gossipd.ctl.text.output import BOLD, RED, colored, colors_wanted
 from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.redrawn_lines import output_text
 from gossipd.ctl.text.short_names import shorten_names
 from gossipd.ctl.text.terminal import terminal_size
-from gossipd.text import display_width, printable, to_text
+from gossipd.text import display_width, printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -46,7 +47,7 @@ class TerminalTextView(TextView):
         if self._lines is None:
             super().add(arrival)
             return
-        output = to_text(answer.payload or b"").removesuffix("\n")
+        output = output_text(answer.payload)
         notes = [f"failed, {describe_failure(answer)} after {answer.duration_s or 0.0:.1f} s"] if answer.failed else []
         notes += [f"{answer.left_out} bytes left out"] if answer.left_out else []
         if answer.ack or (answer.node in self._shown and not output and not notes):

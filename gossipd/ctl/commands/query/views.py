@@ -14,8 +14,9 @@ from gossipd.ctl.commands.query.summary_text import format_with_names, text_rows
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import Exit, warn, warn_verbatim
 from gossipd.ctl.text.progress import Progress
+from gossipd.ctl.text.redrawn_lines import output_text
 from gossipd.ctl.text.stdout import is_output_lost
-from gossipd.text import printable, to_text
+from gossipd.text import printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -166,7 +167,7 @@ def _answer_text(answer: Answer) -> Iterator[str]:
         label = "failed"
     else:
         label = "done"
-    text = to_text(answer.payload or b"").removesuffix("\n")
+    text = output_text(answer.payload)
     if answer.left_out:
         text = f"{describe_left_out(answer)}\n{text}"
     first_line = text.partition("\n")[0]

@@ -30,10 +30,10 @@ def follow(*pieces, result=None, left_out=0, status=0):
 
 
 def test_each_line_is_printed_once_wherever_the_pieces_end(capsys):
-    output = "1%\r2%\r\n\n語\x1b\n".encode() + b"end\xe8"
+    output = "100 kB\r\x1b[K1%\r2\r\r\n\n語\x1b\n".encode() + b"end\xe8"
     for one, two in combinations_with_replacement(range(len(output) + 1), 2):
         follow((0, output[:one]), (one, output[one:two]), result=output)
-        assert capsys.readouterr() == ("a: 1%\na: 2%\na: \na: 語\\x1b\na: end\\xe8\n", "")
+        assert capsys.readouterr() == ("a: 2%\na: \na: 語\\x1b\na: end\\xe8\n", "")
 
 
 def test_only_what_neither_a_piece_nor_the_result_has_is_missing(capsys):
@@ -67,3 +67,28 @@ def test_only_a_terminal_gets_an_unfinished_line_after_a_while(capsys, monkeypat
         monkeypatch.setattr(follow_view, "monotonic", lambda now=now: now)
         view.add_piece("a", Piece(offset, b"."))
     assert capsys.readouterr().out == ("a: ...\n" if is_terminal else "")
+
+
+def test_an_endless_progress_line_takes_bounded_room_and_is_printed_once():
+    lines = follow_view._Lines()
+    output = b"       of a file" + b"".join(b"\r\x1b[1m%6d" % number for number in range(HELD_CHARACTERS_MAX))
+    for offset in range(0, len(output), 1000):
+        assert lines.add(Piece(offset, output[offset : offset + 1000])) == ""
+        assert len(lines._held) <= HELD_CHARACTERS_MAX
+    assert lines.end() == f"{HELD_CHARACTERS_MAX - 1:6} of a file\n"
+
+
+@pytest.mark.parametrize(
+    ("pieces", "shown"),
+    [
+        ([b"\r1% done", b"", b"\r2", b"\r", b"\n", b"2% done\n"], ["1% done", "2% done", "2% done"]),
+        ([b"Building", b"\r", b"\n", b"\n"], ["Building", ""]),
+        ([b"10%\r\x1b", b"[", b"K", b"ok\n"], ["10%", "ok"]),
+        ([b".", b"."], [".", "."]),
+    ],
+)
+def test_a_terminal_gets_each_lasting_state_of_a_line_once(capsys, monkeypatch, pieces, shown):
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    monkeypatch.setattr(follow_view, "HELD_S", -1)
+    follow(*((len(b"".join(pieces[:index])), data) for index, data in enumerate(pieces)), result=b"".join(pieces))
+    assert capsys.readouterr().out == "".join(f"a: {line}\n" for line in shown)

@@ -45,7 +45,7 @@ def test_the_screen_for_members_with_long_names_and_different_outputs(terminal, 
     cluster.add("db2.lon.corp", b"one\ntwo\n")
     cluster.add("lb1", b"")
     cluster.add("lb2", b"\x1b[2J")
-    cluster.add("lb3", b"boom\n", Status=3)
+    cluster.add("lb3", b"10%\r" * 50 + b"boom\r\n", Status=3)
     cluster.add("gke-prod-europe-west3-default-pool-5f8c2a1b-x7kq.c.shop.internal", b"oops\n", Status=1)
     terminal(columns)
     code, out, err = ctl("query", "uptime", "-o", output_format)

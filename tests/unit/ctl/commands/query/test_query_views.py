@@ -18,6 +18,8 @@ from gossipd.ctl.commands.query.directory_view import file_name
 from gossipd.ctl.text import progress
 from gossipd.ctl.text.output import json_line, json_text
 from gossipd.ctl.text.payload import payload_json, payload_lines
+from gossipd.ctl.text.redrawn_lines import flatten
+from gossipd.text import to_bytes, to_text
 from tests.support.paths import ROOT
 from tests.unit.ctl.cluster import MIB, WAIT_S, long_text
 
@@ -71,7 +73,7 @@ def test_only_several_members_may_differ_in_what_they_have_not_kept(ctl, cluster
 def test_folded_names_and_outputs_are_escaped(ctl, cluster):
     cluster.add("a\x1b[2J", b"\x1b[2J\xff\0\tz\r\nweb1 (1)\n\n\xc3\xa4")
     assert ctl("query", "x", "-o", "fold")[1] == (
-        "a\\x1b\\[2J (1)\n  \\x1b[2J\\xff\\x00\tz\\x0d\n  web1 (1)\n  \n  ä\n\nok             1  a\\x1b\\[2J\n"
+        "a\\x1b\\[2J (1)\n  \\x1b[2J\\xff\\x00\tz\n  web1 (1)\n  \n  ä\n\nok             1  a\\x1b\\[2J\n"
     )
 
 
@@ -81,6 +83,22 @@ def test_groups_that_differ_only_in_the_final_newline_can_be_told_apart(ctl, clu
     assert ctl("query", "x", "-o", "fold")[1].startswith(
         "a (1)\n  ok\n  [no final newline]\nb (1)\n  ok\nc (1)\nd (1)\n  \n\n"
     )
+
+
+def test_outputs_that_differ_only_in_overwritten_progress_are_folded(ctl, cluster):
+    for name, output in {"a": b"1%\rok\n", "b": b"17%\r\x1b[Kok\n", "c": b"ok\n", "d": b"ok\r\n"}.items():
+        cluster.add(name, output)
+    assert ctl("query", "x", "-o", "fold")[1].startswith("a,b,c (3)\n  ok\nd (1)\n  ok\n  [CRLF line endings]\n\n")
+
+
+def test_only_text_loses_what_was_overwritten(ctl, cluster, tmp_path):
+    output = b"10%\r\x1b[Kok\r\n\rweb2\x08\x1b[A\r\n"
+    cluster.add("a", output)
+    assert "  a  ok\n           web2\\x08\\x1b[A\n" in ctl("query", "x")[1]
+    for name in ("json", "jsonl"):
+        assert json.dumps(output.decode()) in ctl("query", "x", "-o", name)[1]
+    ctl("query", "x", "--output-dir", str(tmp_path / "out"))
+    assert files(tmp_path / "out") == {"a.out": output}
 
 
 def test_cut_outputs_count_as_equal_only_if_their_hashes_prove_it(ctl, cluster):
@@ -189,7 +207,7 @@ def test_json_lines_are_written_as_if_they_had_been_encoded_at_once(ctl, awkward
 def test_text_is_escaped_and_indented_across_pieces(ctl, awkward):
     out = ctl("query", "x")[1]
     for name, payload in list(awkward.items())[2::2]:
-        first, *others = payload_lines(payload)
+        first, *others = payload_lines(to_bytes(flatten(to_text(payload or b""))))
         lines = [f"answer  {name}  {first}".rstrip(), *(" " * (len(name) + 10) + line for line in others)]
         assert "\n".join(lines) + "\n" in out
 
