@@ -27,6 +27,7 @@ FIELD_COUNTS = {
 _CERTIFIED_TYPES = {name.partition("@")[0] + CERTIFICATE_SUFFIX: name for name in FIELD_COUNTS}
 _LENGTH_BYTES = 4
 _USER_CERTIFICATE = 1
+_PRIVATE_KEY_START = b"openssh-key-v1\0"
 
 
 class Certificate(NamedTuple):
@@ -79,7 +80,7 @@ def parse_certificate(blob: bytes) -> Certificate | None:
         _nonce = reader.field()
         key_fields = [plain_type.encode(), *(reader.field() for _ in range(FIELD_COUNTS[plain_type] - 1))]
         certificate = Certificate(
-            key=b"".join(len(field).to_bytes(_LENGTH_BYTES, "big") + field for field in key_fields),
+            key=join_fields(*key_fields),
             serial=reader.integer(8),
             is_for_user=reader.integer(4) == _USER_CERTIFICATE,
             key_id=to_text(reader.field()),
@@ -93,6 +94,27 @@ def parse_certificate(blob: bytes) -> Certificate | None:
     except (KeyError, ValueError):
         return None
     return None if reader.rest else certificate._replace(authority=authority, signature_algorithm=type_of(signature))
+
+
+def plain_key(blob: bytes) -> bytes:
+    """Return the key that `blob` certifies, or `blob` itself if it is no certificate."""
+    return certificate.key if (certificate := parse_certificate(blob)) else blob
+
+
+def public_part(private_file: bytes) -> bytes:
+    """Return the public key in a private key file, which is never encrypted (OpenSSH, PROTOCOL.key), or else b""."""
+    blob = decode_key(to_text(b"".join(private_file.strip().splitlines()[1:-1])))
+    if not blob.startswith(_PRIVATE_KEY_START):
+        return b""
+    rest = blob.removeprefix(_PRIVATE_KEY_START)
+    for _ in ("cipher", "key derivation", "its options"):
+        _, rest = split_field(rest)
+    return split_field(rest[_LENGTH_BYTES:])[0]  # The number of keys comes first.
+
+
+def join_fields(*fields: bytes) -> bytes:
+    """Return the strings, each after its length."""
+    return b"".join(len(field).to_bytes(_LENGTH_BYTES, "big") + field for field in fields)
 
 
 def split_field(data: bytes) -> tuple[bytes, bytes]:

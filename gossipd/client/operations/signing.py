@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from time import time
 
 from gossipd.client.blocking import Client
@@ -18,6 +18,8 @@ from gossipd.client.operations.signing_errors import KeygenFailed, KeygenMissing
 from gossipd.client.operations.signing_key import CERTIFICATE_FILE_SUFFIX, SigningKey, select_key
 from gossipd.memory_file import memory_file
 from gossipd.model.handlers import script_input
+from gossipd.model.ssh_keys import plain_key
+from gossipd.model.ssh_signatures import ALTERNATIVES_MAX, ARMORED_BYTES_MAX, parse_ssh_signature
 from gossipd.model.statement import CLOCK_SKEW_S, NAMESPACE, Statement, encode_statement, input_digest, join_signature
 from gossipd.text import to_text
 
@@ -64,7 +66,9 @@ class Signer:
         for _ in range(ATTEMPTS_MAX):
             statement = self._new_statement(nodes)
             line = encode_statement(statement)
-            self.signature = join_signature(line, _run_ssh_keygen(self.key, line, self._report))
+            room = BODY_BYTES_MAX - len(self._payload) - len(join_signature(line, b""))
+            armored = _with_identities(_sign(self.key, line, self._report), self.key, min(room, ARMORED_BYTES_MAX))
+            self.signature = join_signature(line, armored)
             self._expires = statement.expires
             if len(self._payload) + len(self.signature) > BODY_BYTES_MAX:
                 raise SignedQueryTooLarge(len(self._payload), len(self.signature), BODY_BYTES_MAX)
@@ -85,6 +89,30 @@ class Signer:
             expires=now + self._valid_s,
             nonce=os.urandom(NONCE_BYTES).hex() + self._run_id,
         )
+
+
+def _sign(key: SigningKey, statement: bytes, report: Report) -> bytes:
+    """Return the armored signature of `statement`, under any identity of the key. Raises SigningError."""
+    if key.stand_in:
+        with suppress(KeygenFailed):  # An agent may keep a key for logins only, as after ssh-add -h.
+            return _run_ssh_keygen(SigningKey(key.name, key.stand_in), statement, report)
+    return _run_ssh_keygen(key, statement, report)
+
+
+def _with_identities(armored: bytes, key: SigningKey, bytes_max: int) -> bytes:
+    """Return the signature under the selected identity, with as many alternatives as fit into `bytes_max`."""
+    signature = parse_ssh_signature(armored)
+    if signature is None:
+        return armored
+    first = key.identity or signature.identity
+    plain = plain_key(signature.identity)
+    signature = signature.under(first)
+    for identity in dict.fromkeys([plain, *key.certificates]):
+        if identity != first and plain_key(identity) == plain:
+            longer = signature.under(first, *signature.alternatives, identity)
+            if len(longer.alternatives) <= ALTERNATIVES_MAX and len(longer.armored()) <= bytes_max:
+                signature = longer
+    return signature.armored()
 
 
 def _run_ssh_keygen(key: SigningKey, statement: bytes, report: Report) -> bytes:

@@ -1,4 +1,7 @@
-"""Selects the SSH key with which a query is signed."""
+"""Selects the SSH key with which a query is signed, and finds its certificates in the agent and in files.
+
+Earlier members look only at the selected identity. The others also try the alternatives (model/ssh_signatures.py).
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,15 @@ from typing import NamedTuple
 
 from gossipd.client.operations.query_progress import AskingAgent, Report, reporting
 from gossipd.client.operations.signing_errors import KeyNotInAgent, NoKey, UnusableKey
-from gossipd.model.ssh_keys import CERTIFICATE_SUFFIX, decode_key, key_fingerprint, parse_certificate
+from gossipd.model.ssh_keys import (
+    CERTIFICATE_SUFFIX,
+    decode_key,
+    key_fingerprint,
+    parse_certificate,
+    plain_key,
+    public_part,
+)
+from gossipd.model.statement import CLOCK_SKEW_S
 from gossipd.text import to_text
 
 AGENT_TIMEOUT_S = 10.0  # a forwarded agent hangs if its connection has broken
@@ -22,12 +33,13 @@ CERTIFICATE = "cert"  # this name selects a certificate, and "cert:NAME" a parti
 
 
 class AgentKey:
-    """A key or certificate in the agent, from a `line` of `ssh-add -L`. A certificate has its key's fingerprint."""
+    """A key or certificate from a `line` of `ssh-add -L` or of a file. A certificate has its key's fingerprint."""
 
     def __init__(self, line: bytes) -> None:
         key_type, encoded, comment = [*to_text(line).split(maxsplit=2), "", "", ""][:3]
         key = decode_key(encoded)
         self.line = line
+        self.blob = key
         self.comment = comment.strip()
         self.certificate = parse_certificate(key)
         self.is_usable = self.certificate is not None or not key_type.endswith(CERTIFICATE_SUFFIX)
@@ -45,6 +57,14 @@ class AgentKey:
     def has_expired(self) -> bool:
         return self.certificate is not None and self.certificate.valid_before <= time()
 
+    @property
+    def is_hopeless(self) -> bool:
+        """Whether this is a certificate that members refuse, whichever authorities they trust."""
+        if not (certificate := self.certificate):
+            return False
+        is_current = not self.has_expired and certificate.valid_after <= time() + CLOCK_SKEW_S
+        return not (is_current and certificate.is_for_user) or bool(certificate.critical_options)
+
     def describe(self, separator: str = " ") -> str:
         """Return a name that selects this key, followed by its comment or the ID of the certificate."""
         if self.certificate:
@@ -58,12 +78,18 @@ class SigningKey(NamedTuple):
 
     `may_use_agent` is False if ssh-keygen must not look for the file's key in the agent.
     `agent_keys` are those among which the user can choose.
+    `stand_in` is the line under which the agent has the file's key. It is tried first, as it needs no passphrase.
+    `identity` is what the signature must name, if ssh-keygen may name another identity of the same key.
+    `certificates` are offered too, as far as they are for the key that has signed.
     """
 
     name: str
     public: bytes = b""
     may_use_agent: bool = True
     agent_keys: tuple[AgentKey, ...] = ()
+    stand_in: bytes = b""
+    identity: bytes = b""
+    certificates: tuple[bytes, ...] = ()
 
 
 class Agent(NamedTuple):
@@ -81,6 +107,10 @@ def select_key(name: str, report: Report) -> SigningKey:
     """
     agent = _ask_agent(report)
     key = _named_key(name, agent) if name else _default_key(agent)
+    if name in ("", CERTIFICATE) or not parse_certificate(key.identity or AgentKey(key.public).blob):
+        # A user who names one certificate does not want to act under another.
+        found = [*agent.keys, *map(_public_file, [_certificate_beside(key.name), *_certificate_files()])]
+        key = key._replace(certificates=tuple(each.blob for each in sorted(found, key=_preference) if each.certificate))
     return key._replace(may_use_agent=key.may_use_agent and agent.responds, agent_keys=tuple(agent.keys))
 
 
@@ -88,7 +118,7 @@ def _default_key(agent: Agent) -> SigningKey:
     if agent.keys and not agent.keys[0].certificate:
         return SigningKey("the first key of the ssh-agent", agent.keys[0].line)
     if paths := _default_key_files():
-        return SigningKey(paths[0])
+        return _private_file_key(paths[0], agent)
     if agent.keys:
         return SigningKey("the certificate in the ssh-agent", agent.keys[0].line)
     raise NoKey(os.path.expanduser(KEY_DIRECTORY), agent.error)
@@ -96,7 +126,7 @@ def _default_key(agent: Agent) -> SigningKey:
 
 def _named_key(name: str, agent: Agent) -> SigningKey:
     """Return the key for a private key, public key or certificate file, or for a name. Raises UnusableKey."""
-    has_certificate = any(key.certificate and not key.has_expired for key in agent.keys)
+    has_certificate = any(key.certificate and not key.is_hopeless for key in agent.keys)
     if name == CERTIFICATE and not os.path.isfile(name) and not has_certificate:
         name = _default_certificate_file(agent)
     path = os.path.expanduser(name)
@@ -104,26 +134,55 @@ def _named_key(name: str, agent: Agent) -> SigningKey:
         with open(path, "rb") as file:
             content = file.read(KEY_FILE_BYTES_MAX).lstrip()
     except OSError as error:  # a comment is often the path of the key on another machine
+        if not any(name.strip() in key.names for key in agent.keys):
+            for public in (f"{path}.pub", _certificate_beside(path)):
+                if line := _line_in_agent(_public_file(public).blob, agent):
+                    return SigningKey(path, line)
         return _key_in_agent(name, agent, f"{path}: {error.strerror}")
     if not content.startswith(PUBLIC_KEY_PREFIXES):
         if b"PRIVATE KEY-----" not in content:
             return _key_in_agent(name, agent, f"{path} is neither a private nor a public key in OpenSSH's format")
-        return SigningKey(path)
+        return _private_file_key(path, agent)
     for key in agent.keys:
         if key.line.split()[:2] == content.split()[:2]:
             return SigningKey(path, key.line)
     is_certificate = to_text(content.split()[0]).endswith(CERTIFICATE_SUFFIX)
     private = path.removesuffix(CERTIFICATE_FILE_SUFFIX if is_certificate else ".pub")
+    identity = AgentKey(content).blob
+    line = _line_in_agent(identity, agent)
     if private != path and os.path.isfile(private):
+        if not is_certificate:
+            return _private_file_key(private, agent)
         # If the agent has the key of a certificate, ssh-keygen asks it for the certificate too, and fails.
-        return SigningKey(path, may_use_agent=False) if is_certificate else SigningKey(private)
-    if is_certificate:
-        raise UnusableKey(
-            path,
-            f"{path} is a certificate, and {agent.error or 'the ssh-agent does not have it'}; save it as "
-            f"KEY{CERTIFICATE_FILE_SUFFIX} beside its private key, from where ssh-add loads both",
-        )
-    raise KeyNotInAgent(path, agent.error)
+        return SigningKey(path, may_use_agent=False, stand_in=line, identity=identity)
+    if line:
+        return SigningKey(path, line, identity=identity)
+    if not is_certificate:
+        raise KeyNotInAgent(path, agent.error)
+    if private := _default_file_with(identity):
+        return SigningKey(private, identity=identity)
+    raise UnusableKey(
+        path,
+        f"{path} is a certificate, and {agent.error or 'the ssh-agent does not have its key'}; add the key with "
+        f"ssh-add, or save the certificate as KEY{CERTIFICATE_FILE_SUFFIX} beside its private key",
+    )
+
+
+def _private_file_key(path: str, agent: Agent) -> SigningKey:
+    """Return the key in a private key file. ssh-keygen finds it in the agent, unless that has only a certificate."""
+    identity = _public_key_of(path)
+    line = _line_in_agent(identity, agent)
+    return SigningKey(path, stand_in=line, identity=identity) if AgentKey(line).certificate else SigningKey(path)
+
+
+def _line_in_agent(identity: bytes, agent: Agent) -> bytes:
+    """Return a line under which the agent has the private key for a plain key or certificate, or b""."""
+    return next((key.line for key in agent.keys if identity and plain_key(key.blob) == plain_key(identity)), b"")
+
+
+def _default_file_with(identity: bytes) -> str:
+    """Return the path of the default key file that has the private key for a certificate, or ""."""
+    return next((path for path in _default_key_files() if identity and _public_key_of(path) == plain_key(identity)), "")
 
 
 def _key_in_agent(name: str, agent: Agent, file_error: str) -> SigningKey:
@@ -162,26 +221,74 @@ def _ask_agent(report: Report) -> Agent:
 
 def _preference(key: AgentKey) -> tuple[int, ...]:
     """Sort plain keys first, as earlier versions refuse certificates, and a renewed certificate before the old one."""
-    return (key.has_expired, -key.certificate.valid_after, -key.certificate.serial) if key.certificate else ()
+    if not key.certificate:
+        return ()
+    return key.has_expired, key.is_hopeless, -key.certificate.valid_after, -key.certificate.serial
 
 
 def _default_certificate_file(agent: Agent) -> str:
-    """Return the path of the first certificate that is beside a key in ~/.ssh. Raises UnusableKey."""
-    for path in _default_key_files():
-        if os.path.isfile(path + CERTIFICATE_FILE_SUFFIX):
-            return path + CERTIFICATE_FILE_SUFFIX
+    """Return the path of a certificate in ~/.ssh whose key is at hand, preferably a valid one. Raises UnusableKey.
+
+    Without any, return CERTIFICATE if the agent has one that has not expired, so that members say what it lacks.
+    """
+    paths = list(filter(os.path.isfile, map(_certificate_beside, _default_key_files())))
+    for path in _certificate_files():
+        identity = _public_file(path).blob
+        if _line_in_agent(identity, agent) or _default_file_with(identity):
+            paths.append(path)
+    if paths:
+        return min(paths, key=lambda path: _public_file(path).is_hopeless)
+    if any(key.certificate and not key.has_expired for key in agent.keys):
+        return CERTIFICATE
     cause = agent.error or "the ssh-agent has no certificate"
     if any(key.has_expired for key in agent.keys):
         cause = "the certificate in the ssh-agent has expired"
-    raise UnusableKey(CERTIFICATE, f"{CERTIFICATE}: {cause}, and {KEY_DIRECTORY} has no id_*{CERTIFICATE_FILE_SUFFIX}")
+    raise UnusableKey(
+        CERTIFICATE, f"{CERTIFICATE}: {cause}, and {KEY_DIRECTORY} has no id_*{CERTIFICATE_FILE_SUFFIX} for your keys"
+    )
 
 
 def _default_key_files() -> list[str]:
     """Return the paths of the private keys named id_* in ~/.ssh, beginning with the usual ones."""
-    directory = os.path.expanduser(KEY_DIRECTORY)
+    others = [name for name in _key_directory_names() if name.startswith("id_") and not name.endswith(".pub")]
+    return _key_directory_files([*USUAL_KEY_FILES, *others])
+
+
+def _certificate_files() -> list[str]:
+    return _key_directory_files([name for name in _key_directory_names() if name.endswith(CERTIFICATE_FILE_SUFFIX)])
+
+
+def _certificate_beside(path: str) -> str:
+    return path.removesuffix(".pub") + CERTIFICATE_FILE_SUFFIX
+
+
+def _key_directory_names() -> list[str]:
     try:
-        others = sorted(name for name in os.listdir(directory) if name.startswith("id_") and not name.endswith(".pub"))
+        return sorted(os.listdir(os.path.expanduser(KEY_DIRECTORY)))
     except OSError:
-        others = []
-    paths = (os.path.join(directory, name) for name in (*USUAL_KEY_FILES, *others))
+        return []
+
+
+def _key_directory_files(names: list[str]) -> list[str]:
+    paths = (os.path.join(os.path.expanduser(KEY_DIRECTORY), name) for name in names)
     return list(filter(os.path.isfile, paths))
+
+
+def _public_key_of(private_path: str) -> bytes:
+    return public_part(_read(private_path)) or _public_file(f"{private_path}.pub").blob
+
+
+def _public_file(path: str) -> AgentKey:
+    """Return the public key or certificate in a file. Its `blob` is empty if there is none."""
+    return AgentKey(_read(path))
+
+
+def _read(path: str) -> bytes:
+    """Return the start of a regular file, or b"" if it cannot be read."""
+    if not os.path.isfile(path):
+        return b""
+    try:
+        with open(path, "rb") as file:
+            return file.read(KEY_FILE_BYTES_MAX)
+    except OSError:
+        return b""

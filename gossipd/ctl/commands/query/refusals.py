@@ -5,14 +5,15 @@ from __future__ import annotations
 import os
 from shlex import quote
 
-from gossipd.client.operations.signing_key import CERTIFICATE_FILE_SUFFIX, SigningKey
+from gossipd.client.operations.signing_key import CERTIFICATE_FILE_SUFFIX, AgentKey, SigningKey
 from gossipd.ctl.text.output import INDENT, warn, write_error
 from gossipd.text import printable
 
 
 def list_keys(key: SigningKey) -> None:
     """Write the values that --key could have instead, if there are any."""
-    lines = [each.describe("  # ") + (" (used)" if each.line == key.public else "") for each in key.agent_keys]
+    used = key.identity or AgentKey(key.public).blob
+    lines = [each.describe("  # ") + (" (used)" if each.blob == used else "") for each in key.agent_keys]
     if os.path.isfile(certificate := key.name.removesuffix(".pub") + CERTIFICATE_FILE_SUFFIX):
         lines.append(quote(certificate))
     if lines:

@@ -15,12 +15,16 @@ REFUSAL_LOG_INTERVAL_S = 10.0  # Any member can cause refusals, so those of one 
 
 
 class Claim(NamedTuple):
-    """The unchecked signature of a query, and the facts about this node that its statement must match."""
+    """The unchecked signature of a query, and the facts about this node that its statement must match.
+
+    `handlers` are all of this node's handlers with `signers`. Without them, only a signature's first identity counts.
+    """
 
     signature: bytes
     node: str
     cluster: str
     tags: Mapping[str, str]
+    handlers: tuple[Handler, ...] = ()
 
 
 class Refused(HandlerError):

@@ -20,7 +20,7 @@ from gossipd.config.source import decode_text, open_regular_file
 from gossipd.daemon.handlers.signatures.claim import REVOKED_SUFFIX
 from gossipd.daemon.handlers.signatures.signers_file import KEY_IN_TEXT
 from gossipd.errors import ConfigError
-from gossipd.model.ssh_keys import decode_key, format_key, is_complete, key_fingerprint, parse_certificate, type_of
+from gossipd.model.ssh_keys import decode_key, format_key, is_complete, key_fingerprint, plain_key, type_of
 
 LIST_BYTES_MAX = 4 << 20  # This is enough for 7,000 RSA keys as text, or half a million serial numbers in a KRL.
 KRL_TIMEOUT_S = 5.0
@@ -82,18 +82,14 @@ def _swallowed_keys(comment: str) -> Iterator[bytes]:
         blob = decode_key(match[1])
         if index == 0 and _COMMENT_MARK.fullmatch(comment[: match.start()].rstrip().removesuffix(type_of(blob))):
             continue
-        if is_complete(key := _plain_key(blob)):
+        if is_complete(key := plain_key(blob)):
             yield key
-
-
-def _plain_key(blob: bytes) -> bytes:
-    return certificate.key if (certificate := parse_certificate(blob)) else blob
 
 
 def _keys_on_line(line: str, where: str) -> list[bytes]:
     """Return the plain keys that a line revokes, apart from DSA keys, which cannot sign anyway. Raises ConfigError."""
     blobs = [decode_key(encoded) for encoded in KEY_IN_TEXT.findall(line)]
-    keys = [_plain_key(blob) for blob in blobs if not type_of(blob).startswith("ssh-dss")]
+    keys = [plain_key(blob) for blob in blobs if not type_of(blob).startswith("ssh-dss")]
     if not blobs or not all(map(is_complete, keys)):
         raise ConfigError(
             f"{where}: is not a complete public key; to revoke by serial number, ID or fingerprint, use ssh-keygen -k"

@@ -49,9 +49,7 @@ class UsedSignatures:
 
         Raises Refused if it has done so before or may have, and CannotVerify if the record cannot be written.
         """
-        parts = (line, to_bytes(handler.script), to_bytes(handler.user))
-        digest = sha256(b"".join(sha256(part).digest() for part in parts)).hexdigest()
-        name = f"{signed}-{digest}"
+        name = _entry_name(line, signed, handler)
         try:
             matches = filter(None, map(_ENTRY.fullmatch, os.listdir(self.directory)))
             entries = sorted((int(match[1]), match[0]) for match in matches)
@@ -62,6 +60,10 @@ class UsedSignatures:
         except OSError as error:
             raise self._cannot_record(error.strerror) from None
         self._remove_old(sorted([*entries, (signed, name)]))
+
+    def has_started(self, line: bytes, signed: int, handler: Handler) -> bool:
+        """Return True if there is a record of `use` with these arguments."""
+        return os.path.exists(os.path.join(self.directory, _entry_name(line, signed, handler)))
 
     def _refuse_if_forgotten(self, signed: int, entries: list[tuple[int, str]]) -> None:
         """Raise Refused if the entry for a statement from the time `signed` may have been removed."""
@@ -96,6 +98,12 @@ class UsedSignatures:
 
     def _cannot_record(self, cause: str | None) -> CannotVerify:
         return CannotVerify(f"cannot record used signatures in {self.directory}: {cause}")
+
+
+def _entry_name(line: bytes, signed: int, handler: Handler) -> str:
+    parts = (line, to_bytes(handler.script), to_bytes(handler.user))
+    digest = sha256(b"".join(sha256(part).digest() for part in parts)).hexdigest()
+    return f"{signed}-{digest}"
 
 
 def _flush(descriptor: int) -> None:

@@ -4,6 +4,9 @@ model/statement.py has the format of a signature, and conditions.py compares its
 cryptography is done by ssh-keygen, and the statement is parsed only after ssh-keygen has accepted it. The steps that
 cost least come first, and queries are verified one at a time in the order of their arrival, because any member can send
 them. The daemon imports this module only if it starts the scripts of handlers with `signers` itself.
+
+A signature may offer several identities of its key (model/ssh_signatures.py). The first one that any handler for the
+query accepts counts for all of them, so that a command does not run once for each identity, as different users.
 """
 
 from __future__ import annotations
@@ -12,12 +15,12 @@ import logging
 import re
 import shutil
 import time
-from base64 import b64decode
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 import trio
 
 from gossipd.config.handlers import Handler
+from gossipd.core.event_filters import QUERY, matches_kind_and_name
 from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.service.lookup import verify_owner
@@ -34,16 +37,15 @@ from gossipd.memory_file import memory_file
 from gossipd.model.exec_payload import logged_command
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.ssh_keys import key_fingerprint, parse_certificate, split_field, type_of
+from gossipd.model.ssh_signatures import ARMORED_BYTES_MAX, SshSignature, parse_ssh_signature
 from gossipd.model.statement import NAMESPACE, quoted, run_id_of, split_signature
 from gossipd.text import to_bytes, to_text
 
 VERIFY_TIMEOUT_S = 10.0  # This limits the verification of one query, including its work on the disk.
-ARMORED_BYTES_MAX = 16384  # This limits the output of ssh-keygen in a signature. With RSA-16384 it has 5.7 KB.
+REASONS_MAX = 3  # A refusal gives the reasons for this many identities.
 LOGGED_CHARACTERS_MAX = 200  # The log has this much of a query's name, and of an error of ssh-keygen.
 SSH_KEYGEN = "ssh-keygen"
 
-_ARMOR = re.compile(rb"-----BEGIN SSH SIGNATURE-----\n([A-Za-z0-9+/=\n]+)\n-----END SSH SIGNATURE-----\n?")
-_PREAMBLE = b"SSHSIG\0\0\0\1"  # The public key follows this magic word and version (OpenSSH, PROTOCOL.sshsig).
 _FIDO_PREFIX = "sk-"
 _USER_PRESENT = 0x01
 _ACCEPTED = f'Good "{NAMESPACE}" signature'.encode()
@@ -122,8 +124,48 @@ class Verifier:
     async def _verify(self, handler: Handler, query_name: str, stdin: bytes, claim: Claim) -> Signer:
         """Make all checks, log the acceptance, and return the signer. Raises Refused or OSError."""
         line, armored = split_signature(claim.signature)
-        key, signature = _key_and_signature(armored)
+        signature = _parse_signature(armored)
+        identities = [signature.identity, *(signature.alternatives if claim.handlers else ())]
+        identity, signer = await self._identify(handler, line, signature, identities)
+        statement = verify_statement(line, query_name, stdin, claim, self._wall_clock())
+        if len(identities) > 1:
+            tried = identities[: identities.index(identity) + 1]
+            for other in claim.handlers:
+                if other.signers != handler.signers and matches_kind_and_name(other.filters, QUERY, query_name):
+                    await self._yield_to(other, line, statement.signed, signature, tried)
+        await in_thread(self._used.use, line, statement.signed, handler)
+
+        fields = f"signer={signer.name!r} key={key_fingerprint(signer.key)}"
+        if certificate := parse_certificate(identity):
+            fields += f" principal={quoted(signer.principal)} serial={certificate.serial}"
+            fields += f" authority={key_fingerprint(certificate.authority)}"
+        fields += f" input_sha256={statement.input_sha256}"
+        if query_name == EXEC_QUERY:
+            fields += f" id={run_id_of(line)} {logged_command(stdin)}"
+        script = abbreviate(handler.script)
+        log.info("signature accepted script=%r event=query:%s %s", script, query_name[:LOGGED_CHARACTERS_MAX], fields)
+        return signer
+
+    async def _identify(
+        self, handler: Handler, line: bytes, signature: SshSignature, identities: Sequence[bytes]
+    ) -> tuple[bytes, Signer]:
+        """Return the first of the `identities` that the handler accepts, and its signer. Raises Refused or OSError."""
         file, revocations = await in_thread(self.verify_setup, handler.signers)
+        reasons = {}
+        for identity in dict.fromkeys(identities):
+            try:
+                return identity, await self._find_signer(line, signature.under(identity), file, revocations)
+            except CannotVerify:
+                raise
+            except Refused as refusal:
+                reasons[identity] = refusal.reason
+        relevant = list(dict.fromkeys(reasons[identity] for identity in _worth_explaining(identities, file)))
+        raise Refused("; ".join(relevant[:REASONS_MAX]))
+
+    async def _find_signer(self, line: bytes, signature: SshSignature, file: SignersFile, revocations: bytes) -> Signer:
+        """Verify a signature with one identity, and return its signer. Raises Refused or OSError."""
+        key = signature.identity
+        armored = signature.armored()
         certificate = parse_certificate(key)
         if certificate:
             candidates = certified_signers(certificate, file, self._wall_clock())
@@ -141,21 +183,25 @@ class Verifier:
             subject = f"the certificate {quoted(signer.name)}" if certificate else f"the key {key_fingerprint(key)}"
             raise Refused(f"{subject} is revoked in {revocations_path(file.path)}")
         if type_of(key).startswith(_FIDO_PREFIX):
-            _require_touch(signature)
-
-        statement = verify_statement(line, query_name, stdin, claim, self._wall_clock())
-        await in_thread(self._used.use, line, statement.signed, handler)
-
-        fields = f"signer={signer.name!r} key={key_fingerprint(signer.key)}"
-        if certificate:
-            fields += f" principal={quoted(signer.principal)} serial={certificate.serial}"
-            fields += f" authority={key_fingerprint(certificate.authority)}"
-        fields += f" input_sha256={statement.input_sha256}"
-        if query_name == EXEC_QUERY:
-            fields += f" id={run_id_of(line)} {logged_command(stdin)}"
-        script = abbreviate(handler.script)
-        log.info("signature accepted script=%r event=query:%s %s", script, query_name[:LOGGED_CHARACTERS_MAX], fields)
+            _require_touch(signature.bare)
         return signer
+
+    async def _yield_to(
+        self, other: Handler, line: bytes, signed: int, signature: SshSignature, identities: Sequence[bytes]
+    ) -> None:
+        """Raise Refused if the `other` handler may take the query under any but the last of the `identities`."""
+        has_started = await in_thread(self._used.has_started, line, signed, other)
+        if len(identities) == 1 and not has_started:
+            return
+        try:
+            identity, _ = await self._identify(other, line, signature, identities)
+            is_taken = identity != identities[-1]
+        except CannotVerify as error:  # This is no fault of the handler that is asking.
+            raise Refused(f"the signature may be meant for another handler, for which {error.reason}") from None
+        except Refused:  # A certificate may have expired since that handler ran, or its signers may have changed.
+            is_taken = has_started
+        if is_taken:
+            raise Refused(f"the signature counts for the handler with {other.signers}; --key selects a certificate")
 
 
 def find_ssh_keygen() -> str:
@@ -165,21 +211,22 @@ def find_ssh_keygen() -> str:
     raise CannotVerify(f"{SSH_KEYGEN} is not installed; install the package openssh-client")
 
 
-def _key_and_signature(armored: bytes) -> tuple[bytes, bytes]:
-    """Return the public key and the bare signature in the output of ssh-keygen. Raises Refused if it is malformed."""
+def _parse_signature(armored: bytes) -> SshSignature:
+    """Return the fields in the output of ssh-keygen. Raises Refused if it is malformed."""
     if len(armored) > ARMORED_BYTES_MAX:
         raise Refused(f"the SSH signature has more than {ARMORED_BYTES_MAX} bytes, which is the limit")
-    match = _ARMOR.fullmatch(armored)
-    try:
-        blob = b64decode(match[1]) if match else b""
-    except ValueError:
-        blob = b""
-    key, rest = split_field(blob[len(_PREAMBLE) :])
-    if not (blob.startswith(_PREAMBLE) and key):
-        raise Refused("the signature is malformed: it is not a statement followed by an SSH signature")
-    for _ in ("namespace", "reserved", "hash algorithm"):
-        _, rest = split_field(rest)
-    return key, split_field(rest)[0]
+    if signature := parse_ssh_signature(armored):
+        return signature
+    raise Refused("the signature is malformed: it is not a statement followed by an SSH signature")
+
+
+def _worth_explaining(identities: Sequence[bytes], file: SignersFile) -> Sequence[bytes]:
+    """Return the refused identities that the file has a line for, or else those of the kind that it expects."""
+    listed = {*file.signers, *file.ignored_keys, *(authority.key for authority in file.authorities)}
+    authorities = {each: certificate.authority for each in identities if (certificate := parse_certificate(each))}
+    if known := [each for each in identities if authorities.get(each, each) in listed]:
+        return known
+    return list(authorities) if authorities and file.authorities else identities[:1]
 
 
 def _require_touch(signature: bytes) -> None:
