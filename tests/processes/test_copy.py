@@ -16,6 +16,7 @@ from gossipd.client.operations import copy_pieces
 from gossipd.client.operations.copy_script import FILE_BYTES_MAX, PIECE_BYTES
 from gossipd.client.operations.signing import Signer
 from gossipd.client.operations.signing_errors import SigningError
+from gossipd.ctl.text import progress
 from tests.processes import test_rolling
 
 pytestmark = pytest.mark.slow
@@ -91,12 +92,15 @@ def test_the_largest_file_goes_only_to_members_that_lack_it(lab, ctl, paths, sig
 
 def test_a_small_file_is_one_query_and_batches_share_the_signatures_of_a_large_one(ctl, paths, signatures, monkeypatch):
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
-    monkeypatch.setenv("TERM", "dumb")
+    monkeypatch.setenv("TERM", "xterm")
+    drawn = []
+    monkeypatch.setattr(progress, "_write_unbuffered", drawn.append)
     source(PIECE_BYTES)
     assert (copy(ctl, "--check=test -s {}")[0], len(signatures)) == (0, 1)
     content = source(PIECE_BYTES + 1)
     code, _, _, err = copy(ctl, "--batch=1")
     assert (code, len(signatures), err.count("3 more signatures")) == (0, 5, 1)
+    assert all(f"sending piece {number} of 2" in "".join(drawn) for number in (1, 2))
     assert all(path.read_bytes() == content for path in paths)
 
 

@@ -38,7 +38,7 @@ class _Step(Enum):
 class PieceSender(QuerySender):
     """The sender of a signed request with the `offer_payload` of `copy`.
 
-    `on_piece` is called with the number of each piece before it is signed and sent, and with 0 after the last one.
+    `on_piece` is called with the number of each piece just before it is sent, and with 0 after the last one.
     """
 
     def __init__(
@@ -91,7 +91,6 @@ class PieceSender(QuerySender):
         has_timed_out = self.has_timed_out
         try:
             for number in range(1, self._copy.piece_count + 1):
-                self._on_piece(number)
                 if interruption := self._send_piece(number, statement, label):
                     raise interruption
                 if not self._waiting:
@@ -111,6 +110,7 @@ class PieceSender(QuerySender):
         timeout_s = min(self._offer.timeout_s or PIECE_TIMEOUT_S, PIECE_TIMEOUT_S)
         signature = self._prepare(piece_payload(self._copy, self._offer.run_id, number), timeout_s, statement)
         self._piece_results = {}
+        self._on_piece(number)
         result = super().send(sorted(self._waiting), {}, f"{label}, {piece}" if label else piece, signature)
         for name in sorted(self._waiting):
             answer = self._piece_results.get(name)

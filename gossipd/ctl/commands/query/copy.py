@@ -86,7 +86,7 @@ def _create_piece_sender(
         reporter.report(event)
 
     def show_piece(number: int) -> None:
-        reporter.activity = f"sending piece {number} of {copy.piece_count}" if number else ""
+        reporter.show_activity(f"sending piece {number} of {copy.piece_count}" if number else "")
 
     return PieceSender(lambda: connect(arguments), request, view, copy, report, show_piece)
 

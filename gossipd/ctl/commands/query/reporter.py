@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from gossipd.client.operations.query_sender import QuerySender
 from gossipd.client.operations.targets import Targets
+from gossipd.cpython import signal
 from gossipd.ctl.text.progress import Progress
 from gossipd.model.ranges import fold
 from gossipd.text import pluralize, printable
@@ -21,7 +22,7 @@ class Reporter:
 
     def __init__(self) -> None:
         self.progress = Progress(self._describe)
-        self.activity = ""  # if set, the message begins with it, as in "sending piece 3 of 24"
+        self._activity = ""
         self._sender: QuerySender | None = None
         self._names: list[str] = []  # the members of all batches
         self._steps: StepMessages | None = None  # created at the first event, because it is slow to import
@@ -30,6 +31,13 @@ class Reporter:
         """From now on, describe the queries of `sender`."""
         self._sender = sender
         self._names = targets.alive
+
+    def show_activity(self, text: str) -> None:
+        """Begin the message with `text`, such as "sending piece 3 of 24", and redraw it now."""
+        self._activity = text
+        _, interval_s = signal.getitimer(signal.ITIMER_REAL)
+        if interval_s:  # Each step restarts the timer of `progress`, so it never fires between quick steps.
+            signal.raise_signal(signal.SIGALRM)
 
     def report(self, event: QueryEvent) -> None:
         """Show an event of the operation."""
@@ -47,8 +55,8 @@ class Reporter:
         ended = len(sender.ended)
         # More members than expected may respond, if some have joined in the meantime.
         parts = [f"{ended} of {max(len(self._names), ended)} ended" if self._names else f"{ended} ended"]
-        if self.activity:
-            parts.insert(0, self.activity)
+        if self._activity:
+            parts.insert(0, self._activity)
         if self._steps and self._steps.batch_label:
             parts.append(self._steps.batch_label)
         if sender.failed:
