@@ -92,6 +92,10 @@ class AcceptedHandlers:
             del fields["signers"]
         return fields
 
+    def signed(self) -> tuple[Handler, ...]:
+        """Return the accepted handlers that have `signers`."""
+        return tuple(handler for handler in self._handlers if handler.signers)
+
     def signers_files(self) -> list[str]:
         """Return the files that the accepted handlers name in `signers`."""
         return [*dict.fromkeys(handler.signers for handler in self._handlers if handler.signers)]

@@ -31,6 +31,7 @@ from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, STOP_SIGNAL
 from gossipd.daemon.handlers.launch.results import KeptResults
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service.accepted import AcceptedHandlers
+from gossipd.daemon.handlers.service.libraries import Libraries, file_id
 from gossipd.daemon.handlers.service.protocol import (
     ACCEPT,
     OUTPUT,
@@ -95,6 +96,7 @@ class HandlerService:
         self._slots = trio.Semaphore(RUNS_MAX)
         self._check_slots = trio.Semaphore(CHECKS_MAX)
         self._program_id = program_id()
+        self._libraries = Libraries()
         listener.setblocking(False)
 
     async def run(self) -> None:
@@ -111,8 +113,7 @@ class HandlerService:
                 open_requests = len(tasks)
                 if open_requests or has_connection:
                     idle_at = trio.current_time() + IDLE_S
-                may_upgrade = program_id() != self._program_id and not self._results.tokens
-                if not open_requests and (trio.current_time() >= idle_at or may_upgrade):
+                if not open_requests and (trio.current_time() >= idle_at or self._may_upgrade()):
                     return  # systemd also holds the socket, so a waiting request starts a new process.
                 if not has_connection:
                     if not os.path.exists(self._socket_path):
@@ -123,6 +124,12 @@ class HandlerService:
                 else:
                     with GUARD:
                         await self._accept(tasks)
+
+    def _may_upgrade(self) -> bool:
+        """Return True if a new process would run newer code, and no result would be lost with this one."""
+        if self._results.tokens:
+            return False
+        return program_id() != self._program_id or self._libraries.have_changed(trio.current_time())
 
     async def _detach_from_unit(self, open_requests: int) -> None:
         """End the systemd unit while the open requests finish in the background, if there are any.
@@ -310,7 +317,7 @@ class HandlerService:
                 "this handler needs a signature, but gossipd has not loaded that setting; on this member, run: "
                 "systemctl reload gossipd"
             )
-        claim = request.claim._replace(node=self._handlers.node_name())
+        claim = request.claim._replace(node=self._handlers.node_name(), handlers=self._handlers.signed())
         if claim.node != request.claim.node:
             raise CannotVerify(
                 f"gossipd runs as {request.claim.node[:EVENT_NAME_MAX]!r}, but the settings files or the host name "
@@ -356,11 +363,7 @@ def last_lines(result: ProcessResult) -> list[str]:
 
 def program_id() -> tuple[int, int] | None:
     """Return a value that changes when an upgrade replaces this source file, or None if the file is gone."""
-    try:
-        status = os.stat(__file__)
-    except OSError:
-        return None
-    return status.st_ino, status.st_mtime_ns
+    return file_id(__file__)
 
 
 async def end_unit(notifier: Notifier) -> None:
