@@ -176,7 +176,8 @@ class Executor:
         if not handler.signers:
             return await self._launcher.start(handler, environment, stdin, event.token)
         node = self._engine.node
-        claim = Claim(event.signature, node.name, node.config.swim.cluster, self._engine.tags)
+        handlers = tuple(self._signed_handlers)
+        claim = Claim(event.signature, node.name, node.config.swim.cluster, self._engine.tags, handlers)
         return await self._launcher.start_signed(handler, environment, stdin, event.token, claim)
 
     async def _wait_for_result(self, finish: Finish, handler: Handler, event: HandlerEvent) -> ProcessResult | None:

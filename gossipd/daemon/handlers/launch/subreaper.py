@@ -1,8 +1,8 @@
 """Starts a script below a process of its own, which adopts the orphans among the script's descendants.
 
 A process can leave its process group and session, clear its environment and lose its parent, and `su` even moves it
-to another control group. It cannot stop being a descendant of a subreaper (prctl(2)). The subreaper exits when it has no
-child left, which proves that everything has ended. If it is killed instead, background jobs pass to init as usual.
+to another control group. It cannot stop being a descendant of a subreaper (prctl(2)). The subreaper exits when it has
+no child left, which proves that everything has ended. If it is killed instead, background jobs pass to init as usual.
 
 The subreaper is a fork of this process, because a new interpreter takes several times as long to start. It only makes
 system calls, so it needs no lock that another thread may have held. Through a pipe, it reports the script's process ID

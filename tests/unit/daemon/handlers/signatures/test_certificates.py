@@ -13,8 +13,10 @@ from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.signatures.revocations import LIST_BYTES_MAX
 from gossipd.daemon.settings.check_signers import SignersCheck
 from gossipd.model.ssh_keys import parse_certificate
+from gossipd.model.ssh_signatures import parse_ssh_signature
+from gossipd.model.statement import join_signature, split_signature
 from tests.support.virtual import in_real_time
-from tests.unit.daemon.handlers.signing import Key, a_key, ssh_keygen
+from tests.unit.daemon.handlers.signing import Key, a_key, handler_table, ssh_keygen
 
 WHO = b"echo $GOSSIPD_SIGNER\n"
 RAN = (0, "bob@corp\n")
@@ -84,6 +86,25 @@ async def test_a_certificate_that_was_changed_is_refused(machine):
     changed = b64encode(b64decode(b"".join(encoded)).replace(b"guests", b"admins"))
     async with machine.daemon(False) as daemon:
         assert "is not valid" in await daemon.refusal(WHO, b"\n".join([line, begin, changed, end, b""]))
+
+
+@pytest.mark.parametrize("with_service", [False, True])
+@in_real_time
+async def test_an_alternative_counts_unless_another_handler_accepts_the_first_identity(machine, with_service):
+    certificate = b64decode(Path(certify(machine).path).read_text().split()[1])
+    ran, others = machine.directory / "ran", machine.directory / "others"
+    machine.write(others, a_key("bob").line)
+
+    def sign():
+        line, armored = split_signature(a_key("bob").sign(WHO))
+        return join_signature(line, parse_ssh_signature(armored)._replace(alternatives=(certificate,)).armored())
+
+    async with machine.daemon(with_service) as daemon:
+        assert await daemon.ask(WHO, sign()) == RAN
+        tables = (handler_table(f"echo {path.name} >>{ran}", signers=path) for path in (machine.signers, others))
+        await daemon.reload(*tables)
+        await daemon.ask(WHO, sign())
+    assert ran.read_text() == "others\n"
 
 
 def test_only_a_whole_certificate_is_parsed(machine):
