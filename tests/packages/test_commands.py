@@ -13,6 +13,7 @@ import shlex
 import time
 from base64 import b64encode
 from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
@@ -69,6 +70,37 @@ def send(machine: Machine, script: bytes, signature: bytes) -> tuple[int | None,
     return result.status, (result.payload or b"").strip()
 
 
+@contextmanager
+def needrestart(*machines: Machine) -> Iterator[None]:
+    """Make apt restart outdated services without asking, as it does on Ubuntu."""
+    for machine in machines:
+        machine.write("/etc/needrestart/conf.d/automatic.conf", "$nrconf{restart} = 'a';\n")
+        machine.run("cp /root/99needrestart /etc/apt/apt.conf.d")
+    try:
+        yield
+    finally:
+        for machine in machines:
+            machine.run("rm /etc/apt/apt.conf.d/99needrestart")
+
+
+def build_package(machine: Machine, name: str, script: str) -> str:
+    """Build a package that runs `script` before it is unpacked, and return the command that installs it."""
+    control = f"Package: {name}\nVersion: 1\nArchitecture: all\nMaintainer: root\nDescription: test\n"
+    machine.write(f"/srv/{name}/DEBIAN/control", control)
+    machine.write(f"/srv/{name}/DEBIAN/preinst", f"#!/bin/sh -e\n{script}\n", 0o755)
+    machine.run(f"dpkg-deb -b /srv/{name}")
+    return f"apt-get install -y /srv/{name}.deb"
+
+
+def cancel_when(fleet: Fleet, script: str, condition: str) -> None:
+    """Start a script on web1 without waiting for it, find it in the list once `condition` holds, and cancel it."""
+    assert fleet.type(f"gossipctl exec --node web1 --timeout 1s -- {shlex.quote(script)}")[0] == 4
+    fleet.site.web1.wait(condition, WITHIN_S)
+    (command,) = json.loads(fleet.type("gossipctl running --json")[1])["commands"]
+    status, output = fleet.type(f"gossipctl cancel --node {command['node']} {command['id']}")
+    assert status == 0 and output.startswith("web1 (1)\n  cancelled\n\n"), output
+
+
 def test_the_page_shows_the_real_output(fleet):
     for section in ("Choose the members", "Scripts and input", "Copy a file", "Read the output"):
         fleet.follow(section)
@@ -79,16 +111,54 @@ def test_the_page_shows_the_real_output(fleet):
 
 
 def test_a_command_is_followed_and_cancelled_as_on_the_page_even_after_a_restart_of_the_daemon(fleet):
-    (_, start, started), (_, cancel, cancelled) = commands_under("Watch and cancel")
+    (_, start, started), (_, running, listed), (_, cancel, cancelled) = commands_under("Watch and cancel")
     status, output = fleet.type(start)
     ids = cancel.split()[-1], re.findall(r"\b[0-9a-f]{16}\b", output)[0]
     assert (status, sorted(output.splitlines())) == (4, sorted(started.replace(*ids).splitlines()))
     fleet.site.web1.run("systemctl restart gossipd; gossipctl status --wait 1m --members 4")
     wait_until(lambda: not fleet.out_of_use(), "web1 is back", WITHIN_S)
+    status, output = fleet.type(running)
+    moment = re.compile(r"\w+ \d\d \d\d:\d\d")
+    assert (status, moment.sub("", output)) == (0, moment.sub("", listed.replace(*ids)))
     assert fleet.type(cancel.replace(*ids)) == (0, cancelled)
     assert "sleep 600" not in fleet.site.web1.output("systemctl status -n0 gossipd-handlers")
     logged = f"label='{USER}' id={ids[1]} command='echo started; sleep 600'"
     assert logged in fleet.site.lb.run("journalctl -u gossipd --grep 'signed name='")
+
+
+def test_a_cancel_leaves_no_process_however_it_was_started(fleet):
+    jobs = [
+        "su -c 'sleep 987'",
+        "su - -c 'setsid nohup sleep 987 >/dev/null 2>&1 &'",
+        "timeout 999 sleep 987",
+        "sudo -b -u nobody sleep 987",
+        "systemd-run --scope sleep 987",
+        "unshare --pid --fork sh -c 'sleep 987; true'",
+    ]
+    cancel_when(fleet, " & ".join([*jobs, "wait"]), f"test $(pgrep -cfx '.{{0,9}}sleep 987') = {len(jobs)}")
+    assert fleet.site.web1.output("pgrep -af 'sleep 98[7]'") == ""
+
+
+@pytest.mark.parametrize(("name", "form"), [("plain", "{}"), ("wrapped", "timeout 99 su -c '{}' 2>&1 | tee log")])
+def test_a_cancel_during_an_installation_leaves_nothing_to_repair(fleet, name, form):
+    web1 = fleet.site.web1
+    wait_for_cancel = "for i in $(seq 600); do pgrep -fx 'sleep 986' || break; sleep 0.1; done"
+    install = build_package(web1, name, f"touch /run/{name}; {wait_for_cancel}; sleep 1; echo output")
+    cancel_when(fleet, f"sleep 986 & {form.format(install)}; touch /run/next", f"test -e /run/{name}")
+    assert web1.run("test ! -e /run/next && apt-get check -qq && dpkg --audit") == ""
+    assert "Status: install ok installed" in web1.run(f"dpkg -s {name}")
+
+
+def test_an_upgrade_of_a_library_outlasts_needrestart_and_then_renews_the_busy_handler_service(fleet):
+    web1 = fleet.site.web1
+    library = web1.run("ls /usr/lib/python3/dist-packages/msgpack/*.so").strip()
+    install = build_package(web1, "library", f"cp -p {library} {library}.new; mv {library}.new {library}")
+    show_service = "systemctl show -P InvocationID gossipd-handlers"
+    with needrestart(web1):
+        status, output = fleet.type(f"gossipctl exec --node web1 -- '{install} && {show_service} >before'")
+    assert status == 0 and "gossipd-handlers" in output.partition("deferred")[2] and "\\x0d" not in output, output
+    is_new = f"gossipctl exec --node web1 -- '! {show_service} | cmp - before'"
+    wait_until(lambda: fleet.type(is_new)[0] == 0, "the service has been replaced", WITHIN_S)
 
 
 def test_a_copy_keeps_the_owner_and_follows_a_users_link_only_to_that_users_file(fleet):
@@ -101,17 +171,26 @@ def test_a_copy_keeps_the_owner_and_follows_a_users_link_only_to_that_users_file
     assert lb.run(f"cd ~{USER}; cat own /root/kept; stat -c '%U:%G %a' own") == f"new\nold\n{USER}:{USER} 640\n"
 
 
+def test_a_checked_copy_keeps_sudo_working_and_its_backup_grants_nothing(fleet):
+    def copy(rule: str) -> int:
+        options = "--node web1 --backup --check 'visudo -cf {}'"
+        return fleet.type(f"echo '{rule}' >rule; gossipctl copy {options} rule /etc/sudoers.d/")[0]
+
+    assert [*map(copy, ("nobody ALL=/bin/old", "nobody ALL=/bin/new", "nobody ALL /bin/typo"))] == [0, 0, 4]
+    assert re.findall(r"/bin/(\w+)", fleet.site.web1.run("sudo -lU nobody; cat /etc/sudoers.d/.*~")) == ["new", "old"]
+
+
 def test_a_refusal_lists_the_forwarded_agents_keys_and_a_certificate_works_until_it_is_revoked(fleet):
     keygen = "ssh-keygen -qt ed25519 -N ''"
     fleet.laptop.run(f"cd; {keygen} -f ca; {keygen} -C work -f work; ssh-keygen -qs ca -I me -n admins work.pub", USER)
     fleet.laptop.run(f"SSH_AUTH_SOCK={AGENT} ssh-add -q ~/work", USER)
     authority = shlex.quote(fleet.laptop.run("cat ~/ca.pub", USER))
-    fleet.site.web2.run(f"echo admins cert-authority {authority} >>/etc/gossipd/signers")
     status, output = fleet.type("gossipctl exec --node web2 --key work -- true")
     keys = {name: key for key, name in re.findall(r"^  --key (\S+)  # (.*)", output, re.MULTILINE)}
     assert (status, list(keys)) == (4, [f"{USER}@laptop", "work (used)", "me"])
+    fleet.site.web2.run(f"echo admins cert-authority {authority} >>/etc/gossipd/signers")
     commands = [f"gossipctl exec --node web2 --key {key} -- true" for key in keys.values()]
-    assert [fleet.type(command)[0] for command in commands] == [0, 4, 0]
+    assert [fleet.type(command)[0] for command in commands] == [0, 0, 0]
     fleet.site.web2.run(f"echo {authority} >/etc/gossipd/signers.revoked")
     assert [fleet.type(command)[0] for command in commands] == [0, 4, 4]
 
@@ -151,7 +230,7 @@ def test_the_upgrade_of_gossipd_includes_the_users_machine_and_loses_no_request(
     web1 = fleet.site.web1
     signature = sign(fleet, b"true\n", web1.name)
     assert send(web1, b"true\n", signature) == DONE
-    with no_request_fails(fleet.site):
+    with needrestart(*fleet.site.machines.values()), no_request_fails(fleet.site):
         fleet.upgrade(newer)
     assert send(web1, b"true\n", signature) == REPLAYED
     assert fleet.type("gossipctl exec -- true")[0] == 0

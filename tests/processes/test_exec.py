@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import signal
@@ -14,6 +15,7 @@ import pytest
 from gossipd.client.commands import run_command
 from tests.processes import test_rolling
 from tests.processes.test_rolling import start_members
+from tests.support.jsondocs import schema_problems
 from tests.support.paths import ROOT
 from tests.support.processes import GOSSIPCTL, WAIT_S, wait_until
 
@@ -48,13 +50,22 @@ def test_a_long_command_is_followed_cancelled_and_repeated(lab, ctl, example):
     jobs = re.findall(r"job (\d+)", output())
     cancel = shlex.split(output().partition("To cancel: gossipctl ")[2])
     assert ctl(*cancel, f"--key={lab.directory}/two")[0] == 4 and all(map(is_running, jobs))
+    status, out, _ = ctl("running", "--tag=role=web", "--json")
+    assert status == 0 and schema_problems(json.loads(out), "RUNNING") == []
+    listed = [(each["node"], each["id"], each["command"]) for each in json.loads(out)["commands"]]
+    assert listed == [(name, cancel[-1], script) for name in ("web1", "web2")]
+    status, out, _ = ctl("running", "--tag=role=web", f"--key={lab.directory}/two")
+    assert status == 4 and out.startswith("unknown: web1, web2 (refused: ")
     second, output = start("second")
+    rows = [line.split()[:2] for line in ctl("running", "--tag=role=web")[1].splitlines()]
+    assert len(rows) == 3 and rows[1] == [cancel[-1], "web[1-2]"]
     assert ctl(*cancel) == (0, "web[1-2] (2)\n  cancelled\n\nok             2  web[1-2]\n", "")
     assert not any(map(is_running, jobs))
     assert ctl("cancel", cancel[-1])[0] == 3
     (lab.directory / "go").touch()
     assert second.wait(WAIT_S) == 0
     assert [re.findall(rf"{name}: (\w+)", output()) for name in ("web1", "web2")] == [["job", "end"]] * 2
+    assert ctl("running", "--tag=role=web") == (0, "idle: web1, web2\n", "")
     logged = f"id={cancel[-1]} command={script!r}"
     assert [(lab.directory / f"{agent.name}.log").read_text().count(logged) for agent in (web1, web2)] == [2, 1]
 
@@ -103,6 +114,8 @@ def test_an_expired_and_a_revoked_certificate_are_refused(lab, ctl, example):
     assert run_with(1, "+1h") == (4, "refused: the certificate 'ann' is revoked".split())
     assert run_with(2, "-49h:-25h") == (4, "refused: the certificate 'ann' expired 1d1h".split())
     assert run_with(3, "+1h") == (0, ["ann"])
+    assert ctl("exec", "--key=~/two", "--node=web1", "--", "true")[::2] == (0, "")
+    keygen(["ssh-keygen", "-kqf", "signers.revoked", "two.pub"])
     assert ctl("exec", "--key=~/two", "--node=web1", "--", "true")[2].endswith(f"--key {lab.directory}/two-cert.pub\n")
 
 

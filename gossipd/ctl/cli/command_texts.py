@@ -21,7 +21,7 @@ GROUPS = {
     "See the cluster": ("status", "members", "services", "web", "events", "metrics"),
     "Investigate": ("info", "monitor", "reachability", "rtt", "discover"),
     "Add and remove machines": ("invite", "accept", "join", "leave", "forget", "force-leave"),
-    "Run commands on members": ("exec", "cancel", "copy", "query", "event", "respond"),
+    "Run commands on members": ("exec", "running", "cancel", "copy", "query", "event", "respond"),
     "Manage this machine": ("drain", "undrain", "tags", "reload", "render"),
     "Manage alerts": ("silence", "alert"),
     "Manage encryption keys": ("keys", "keygen"),
@@ -417,11 +417,22 @@ TEXTS = {
             ),
         ),
     ),
+    "running": CommandText(
+        description=(
+            "Each command has a row with its ID for cancel, its members, its signer, its earliest start and the "
+            "beginning of its script, without its input. The request is signed like a command. A member that sends no "
+            "list, for example because it has an earlier gossipd, is shown as unknown.\n"
+            "Exit status 0: every selected live member has sent its list, which may be empty. Exit status 3: no live "
+            "member matches. Exit status 4: a member that is alive or was named is unknown."
+        ),
+        examples=(("gossipctl running --tag role=web", "see what the web servers are still doing"),),
+    ),
     "cancel": CommandText(
         description=(
-            "After Ctrl-C or --timeout, exec prints this command with its ID. The journals of the sender and of each "
-            "member have the ID too. A cancel is signed like the command, and any signer of the command's handler may "
-            "send it. The command's process group receives SIGTERM, and SIGKILL within 2 seconds. The command then "
+            "After Ctrl-C or --timeout, exec prints this command with its ID. `gossipctl running` shows the ID too. "
+            "A cancel is signed like the command, and any signer of the command's handler may "
+            "send it. All processes of the command receive SIGTERM, and SIGKILL after 10 seconds, but a package "
+            "manager may finish first, as gossipd-exec(7) describes. The command then "
             "counts as failed, so a rolling run stops.\n"
             "Exit status 0: the command has ended on every selected live member. Exit status 3: it was not running on "
             "any of them. Exit status 4: it may still be running, for example on a member with an earlier gossipd."

@@ -21,7 +21,7 @@ DURATIONS = "A DURATION is a number of seconds, or has units, as in 500ms, 2m, 1
 
 # The environment variables for the manual page, and the exit statuses for that page and the help.
 ENVIRONMENT = (
-    ("GOSSIPCTL_KEY", "SSH key with which exec, copy, cancel and query --sign sign, unless --key is given"),
+    ("GOSSIPCTL_KEY", "SSH key with which exec, copy, running, cancel and query --sign sign, unless --key is given"),
     ("GOSSIPCTL_RPC", "address of the daemon: HOST:PORT, or the path of a unix socket if it contains a /"),
     ("GOSSIPCTL_RPC_AUTH", "authentication key of the daemon; unlike --rpc-auth, it is hidden from other users"),
     ("MAINPID", "process ID of the daemon for gossipctl reload; set by systemctl reload"),

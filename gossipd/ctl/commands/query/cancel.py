@@ -15,7 +15,7 @@ def run(arguments: Arguments) -> int:
     if not is_run_id(run_id):
         raise UsageError(
             f"cancel: {arguments.words[0]!a} is not the ID of a command, which has {RUN_ID_DIGITS} hexadecimal "
-            "digits; to find it on the machine that has sent the command, run:",
-            "journalctl -u gossipd --grep 'signed name='",
+            "digits; to find it, run:",
+            "gossipctl running",
         )
     return run_query(arguments, QueryOptions(arguments), EXEC_QUERY, cancel_payload(run_id), typed_payload=None)

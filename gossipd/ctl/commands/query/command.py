@@ -46,17 +46,19 @@ def run_query(
     payload: bytes | None,
     typed_payload: bytes | None,
     create_sender: Callable[[Request, View, Reporter], QuerySender] | None = None,
+    own_view: View | None = None,
 ) -> int:
     """Do the work of `run`, for the other commands too. The command that resumes a run repeats `typed_payload`.
 
-    `create_sender` is for a request that takes more than one query.
+    `create_sender` is for a request that takes more than one query. `own_view` explains the results itself, and
+    decides the exit status.
     """
     preload(is_rolling=options.plan is not None, is_signed=options.is_signed)
     request = options.request(name, payload)
     if arguments.flag("dry_run") and not options.is_diff:
         return _dry_run(arguments, options, request)
     reporter = Reporter()
-    view = _choose_view(arguments, options, name, reporter.progress)
+    view = own_view or _choose_view(arguments, options, name, reporter.progress)
     if create_sender:
         sender = create_sender(request, view, reporter)
     else:
@@ -72,6 +74,8 @@ def run_query(
     view.finish(summary, sender.elapsed_ms())
     view.explain_incomplete_outputs()
     _explain_refusals(sender, summary)
+    if own_view:
+        return own_view.exit_status()
     if options.is_cancel:
         return _explain_cancel(summary)
     _explain_members_that_ran_nothing(options, summary)

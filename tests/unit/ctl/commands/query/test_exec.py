@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import os
 import pty
 import select
@@ -61,6 +62,14 @@ def test_exec_sends_the_words_as_a_signed_query(ctl, cluster, keys):
     (sent,) = cluster.sent
     assert (sent.name, sent.payload, signed_by(sent.signature, keys)) == ("exec", b"ls -l --json", "one")
     assert statement_of(sent.signature)["tags"] == {"role": "^(?:web)$"}
+
+
+@pytest.mark.parametrize("outcome", ["ok", "failed", "no handler", "unsupported", "unknown", "running"])
+def test_a_member_that_sends_no_list_of_commands_is_unknown_and_not_idle(ctl, cluster, outcome):
+    cluster.machines["web2"].outcome = outcome
+    status, out, _ = ctl("running", "--node=web2", "--json")
+    document = json.loads(out)
+    assert (status, document["idle"], [member["node"] for member in document["unknown"]]) == (4, [], ["web2"])
 
 
 def test_signing_does_without_memfd_create(ctl, cluster, keys, monkeypatch):
