@@ -16,14 +16,13 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from subprocess import DEVNULL
 
 import trio
 
 from gossipd.core.events import NOT_RUN_STATUS
 from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX
 from gossipd.daemon.handlers.launch.subreaper import Subreaper
-from gossipd.daemon.handlers.launch.termination import KILL_GRACE_S, REPAIR_ADVICE, Termination
+from gossipd.daemon.handlers.launch.termination import KILL_GRACE_S, REPAIR_ADVICE, Termination, discard_output
 from gossipd.daemon.handlers.launch.user import User
 from gossipd.model.live_output import Piece
 from gossipd.text import to_bytes
@@ -48,8 +47,6 @@ NEAR_TIMEOUT_FRACTION = 0.75
 TERM_GRACE_S = 2.0
 # They have this long after a cancel, because no other run or check waits for a command.
 CANCEL_GRACE_S = 10.0
-# Starting the reader for the output of background jobs may delay a result by this long.
-READER_START_S = 5.0
 # When a supervisor signals this process and its children together, a child's death may be noticed up to this much
 # earlier than this process's own signal.
 STOP_SIGNAL_SKEW_S = 0.1
@@ -204,7 +201,7 @@ class ScriptProcess:
             if not self._has_exited() and not self.termination.has_begun:
                 await self._kill_group()
             elif self._output_fd != _CLOSED and (self._keeps_jobs or self.termination.awaits_transaction):
-                await _discard_output(self._output_fd)
+                await discard_output(self._output_fd)
         finally:
             self._close_descriptors()
             self._subreaper.close()
@@ -291,15 +288,6 @@ class ScriptProcess:
             if descriptor != _CLOSED:
                 os.close(descriptor)
         self._input_fd = self._output_fd = _CLOSED
-
-
-async def _discard_output(descriptor: int) -> None:
-    """Leave a pipe to a reader that outlives this process and ends with the last writer, which is spared SIGPIPE."""
-    argv = ["/bin/sh", "-c", "exec 3<&0; cat <&3 &"]
-    with trio.CancelScope(deadline=trio.current_time() + READER_START_S, shield=True), suppress(OSError):
-        await trio.run_process(
-            argv, stdin=descriptor, stdout=DEVNULL, stderr=DEVNULL, check=False, start_new_session=True
-        )
 
 
 def _enlarge_pipe(descriptor: int, input_bytes: int) -> None:

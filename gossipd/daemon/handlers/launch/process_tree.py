@@ -7,6 +7,7 @@ transaction is recognized by its lock files, so that a download or a listing doe
 from __future__ import annotations
 
 import os
+import stat
 from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass
@@ -38,10 +39,9 @@ def descendants(ancestor: int) -> list[Process]:
 
 def package_transaction(processes: list[Process]) -> set[int]:
     """Return the IDs of those `descendants` whose end would interrupt a package manager that is changing packages."""
-    files = {process.pid: _open_files(process.pid) for process in processes}
     needed: set[int] = set()
     for process in processes:
-        if process.parent in needed or _is_changing_packages(process, files[process.pid]):
+        if process.parent in needed or _is_changing_packages(process):
             needed.add(process.pid)
     lineage = set(needed)
     for process in reversed(processes):
@@ -49,17 +49,25 @@ def package_transaction(processes: list[Process]) -> set[int]:
             lineage.add(process.parent)
             if process.name in _SIGNAL_FORWARDERS:
                 needed.add(process.pid)
-    outputs = {files[pid].get("1") for pid in needed}
-    for process in processes:  # Without the rest of its pipeline, dpkg would die of SIGPIPE.
-        source = files[process.pid].get("0", "")
-        if source.startswith("pipe:") and source in outputs:
-            needed.add(process.pid)
-            outputs.add(files[process.pid].get("1"))
     return needed
 
 
-def _is_changing_packages(process: Process, files: dict[str, str]) -> bool:
-    paths = set(files.values())
+def pipes_out_of(spared: set[int], processes: list[Process]) -> list[str]:
+    """Return a path for each pipe that the `spared` processes have open, but that only others of `processes` read."""
+    outputs = {target for pid in spared for target in _open_files(pid).values() if target.startswith("pipe:")}
+    readers = {}
+    for process in processes:
+        for path, target in _open_files(process.pid).items():
+            with suppress(OSError):
+                if target in outputs and os.lstat(path).st_mode & stat.S_IRUSR:
+                    readers[target] = path
+                    if process.pid in spared:
+                        outputs.remove(target)
+    return [path for target, path in readers.items() if target in outputs]
+
+
+def _is_changing_packages(process: Process) -> bool:
+    paths = set(_open_files(process.pid).values())
     names = set(map(os.path.basename, paths))
     if ".rpm.lock" in names or (process.name == b"dpkg" and "lock" in names):
         return True
@@ -68,10 +76,11 @@ def _is_changing_packages(process: Process, files: dict[str, str]) -> bool:
 
 
 def _open_files(pid: int) -> dict[str, str]:
-    """Return what each descriptor of a process refers to, as far as this process may know."""
+    """Map the path of each descriptor of a process to its target, as far as this process may know it."""
     files = {}
     with suppress(OSError):
         for descriptor in os.listdir(f"/proc/{pid}/fd"):
+            path = f"/proc/{pid}/fd/{descriptor}"
             with suppress(OSError):
-                files[descriptor] = os.readlink(f"/proc/{pid}/fd/{descriptor}")
+                files[path] = os.readlink(path)
     return files

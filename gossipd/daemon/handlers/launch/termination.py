@@ -10,10 +10,11 @@ import os
 import signal
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from subprocess import DEVNULL
 
 import trio
 
-from gossipd.daemon.handlers.launch.process_tree import Process, descendants, package_transaction
+from gossipd.daemon.handlers.launch.process_tree import Process, descendants, package_transaction, pipes_out_of
 from gossipd.daemon.handlers.launch.subreaper import Subreaper
 from gossipd.daemon.system.threads import in_thread
 
@@ -24,6 +25,8 @@ KILL_ROUNDS = 10
 TRANSACTION_GRACE_S = 600.0  # A package transaction has this long to finish.
 TRANSACTION_POLL_S = 0.5
 NAMED_SURVIVORS_MAX = 20
+# Starting the reader for the output of background jobs may delay a result by this long.
+READER_START_S = 5.0
 
 REPAIR_ADVICE = "a package manager was killed, so packages may need repair; with dpkg, run: dpkg --configure -a"
 
@@ -75,6 +78,8 @@ class Termination:
         """Send each signal once to each process that is not spared, parents first, so that no script continues."""
         await self._scan()
         if self.awaits_transaction:
+            if signal.SIGTERM in numbers:
+                await self._replace_readers()
             pids = [process.pid for process in self._processes if process.pid not in self._transaction]
         else:
             self.has_killed_transaction |= bool(self._transaction)
@@ -87,6 +92,18 @@ class Termination:
                 with suppress(OSError):
                     os.kill(pid, number)
 
+    async def _replace_readers(self) -> None:
+        """Keep the transaction from dying of SIGPIPE when its reader ends, as in `dpkg | tee` or `log=$(dpkg)`."""
+        with suppress(OSError):
+            for path in await in_thread(pipes_out_of, self._transaction, self._processes):
+                descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
+                try:
+                    if os.readlink(f"/proc/self/fd/{descriptor}").startswith("pipe:"):  # It may have been replaced.
+                        os.set_blocking(descriptor, True)
+                        await discard_output(descriptor)
+                finally:
+                    os.close(descriptor)
+
     async def _scan(self) -> None:
         processes: list[Process] = []
         if self._subreaper.has_exited:
@@ -95,6 +112,15 @@ class Termination:
             with suppress(OSError):
                 processes, self._transaction = await in_thread(_find_processes, self._subreaper.pid)
         self._processes = processes
+
+
+async def discard_output(descriptor: int) -> None:
+    """Leave a pipe to a reader that outlives this process and ends with the last writer, which is spared SIGPIPE."""
+    argv = ["/bin/sh", "-c", "exec 3<&0; cat <&3 &"]
+    with trio.CancelScope(deadline=trio.current_time() + READER_START_S, shield=True), suppress(OSError):
+        await trio.run_process(
+            argv, stdin=descriptor, stdout=DEVNULL, stderr=DEVNULL, check=False, start_new_session=True
+        )
 
 
 def _find_processes(ancestor: int) -> tuple[list[Process], set[int]]:

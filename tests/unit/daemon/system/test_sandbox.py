@@ -23,16 +23,13 @@ def test_the_daemon_needs_only_its_own_directory_in_proc():
         for path in re.findall(r'"(/proc/[^"]*)"', file.read_text())
     }
     assert UNIT["ProcSubset"] == "pid"
-    assert (
-        {path for path in named if not path.startswith("/proc/self/")}
-        == {
-            "/proc/locks",  # adds a pid to an error
-            "/proc/{pid}/stat",
-            "/proc/{pid}/fd",
-            "/proc/{pid}/fd/{descriptor}",  # for a cancel, in the program that has started the script; the subset includes it
-            "/proc/sys/net/ipv4/ip_unprivileged_port_start",  # only for --check
-        }
-    )
+    assert {path for path in named if not path.startswith("/proc/self/")} == {
+        "/proc/locks",  # adds a pid to an error
+        "/proc/{pid}/stat",  # this and the next two are for ending a script; the subset includes them
+        "/proc/{pid}/fd",
+        "/proc/{pid}/fd/{descriptor}",
+        "/proc/sys/net/ipv4/ip_unprivileged_port_start",  # only for --check
+    }
 
 
 def test_the_tables_of_hidden_paths_are_those_of_the_unit():

@@ -33,7 +33,9 @@ class Job:
 
     def __init__(self, directory):
         self.directory = directory
-        (directory / "job").write_text(f"echo $$ >new; mv new pid; {until_exists(directory / 'go')}; echo; : >done")
+        (directory / "job").write_text(
+            f"echo $$ >new; mv new pid; {until_exists(directory / 'go')}; seq 50000 && : >done"
+        )
 
     def has_started(self):
         return (self.directory / "pid").exists()
@@ -118,15 +120,18 @@ async def test_the_job_of_another_script_survives_a_cancel(job):
         assert await cancel() == (0, "cancelled\n") and alive(job.pid)
 
 
-@pytest.mark.parametrize("manager", ["sh apt", "timeout 50 sh apt", "sh apt | cat | cat", "sh rpm", "./dpkg lock"])
+@pytest.mark.parametrize(
+    "manager", ["sh apt", "timeout 50 sh apt", "sh apt | cat | cat", "log=$(sh apt)", "sh rpm", "./dpkg lock"]
+)
 @in_real_time
 async def test_a_package_transaction_finishes_but_the_script_does_not_go_on(job, short_waits, tmp_path, manager):
     for name, lock in {"apt": "lock-frontend", "rpm": ".rpm.lock", "dpkg": "lock"}.items():
         (tmp_path / name).write_text(f"#!/bin/sh\nexec 3>{lock}; (exec sh job 3>&-)\n")
     (tmp_path / "dpkg").chmod(0o755)
-    async with command(f"{manager}; : >next", job.has_started) as cancel:
+    async with command(f"echo $$ >shell; {manager}; : >next", job.has_started) as cancel:
         status, output = await cancel()
         assert status == 1 and output.startswith("not cancelled yet")
+        await until(lambda: not alive(int((tmp_path / "shell").read_text())))
         (tmp_path / "go").touch()
     assert (tmp_path / "done").exists() and not (tmp_path / "next").exists()
 
