@@ -156,7 +156,8 @@ def _unwrap(payload: str) -> tuple[str, str | None]:
 
 def listed_command(payload: bytes) -> str:
     """Return the beginning of a payload's script, without its input."""
-    return _unwrap(to_text(payload))[0].strip()[:LISTED_CHARACTERS_MAX]
+    script = _unwrap(to_text(payload))[0].strip()[:LISTED_CHARACTERS_MAX]
+    return script.partition("\nset -e\n")[0] if script.startswith("# gossipctl copy") else script
 
 
 def logged_command(payload: bytes) -> str:

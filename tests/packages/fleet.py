@@ -118,9 +118,9 @@ class Fleet:
     def upgrade(self, packages: list[Path]) -> None:
         """Upgrade gossipd on all members as the page says, and check that each daemon has restarted."""
         members = self.site.machines.values()
-        self.site.lb.run("mkdir ~/new", USER)
+        self.site.lb.run("mkdir ~/debs", USER)
         for package in packages:
-            self.site.lb.copy(package, f"/home/{USER}/new")
+            self.site.lb.copy(package, f"/home/{USER}/debs")
         before = {machine: machine.run("systemctl show -P InvocationID gossipd") for machine in members}
         self.follow("Upgrade")
         for machine in members:

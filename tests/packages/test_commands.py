@@ -135,7 +135,7 @@ def test_a_cancel_leaves_no_process_however_it_was_started(fleet):
         "systemd-run --scope sleep 987",
         "unshare --pid --fork sh -c 'sleep 987; true'",
     ]
-    cancel_when(fleet, " & ".join([*jobs, "wait"]), f"test $(pgrep -cfx '.{{0,9}}sleep 987') = {len(jobs)}")
+    cancel_when(fleet, " & ".join([*jobs, "wait"]), f"test $(pgrep -cfx '(/usr/bin/)?sleep 987') = {len(jobs)}")
     assert fleet.site.web1.output("pgrep -af 'sleep 98[7]'") == ""
 
 

@@ -33,7 +33,7 @@ FILE_BYTES_MAX = 16 << 20  # each member holds the pieces in memory, and the sen
 PIECE_BYTES = INPUT_BYTES_MAX
 STAGE_IDLE_S = 300  # a member removes the pieces of a copy when no further one has arrived for this long
 LOCK_WAIT_S = 30  # a copy then goes on without the lock, because any user who can read the directory can hold it
-PRIVATE_KEY_PATTERN = "-----BEGIN [A-Z0-9 ]{0,20}PRIVATE KEY|PuTTY-User-Key-File"  # for Python and for grep -E
+PRIVATE_KEY_PATTERN = "-----BEGIN [A-Z0-9 ]{0,20}PRIVATE KEY|PuTTY-User-Key-File-[0-9]"  # for Python and for grep -E
 
 # After `resolve PATH`, the working directory is $here, and $file is a name in it that is not a link.
 _RESOLVE = """\
@@ -129,13 +129,15 @@ _END_IF_DIFFERENT = """\
 """
 
 # A path with special characters reaches the command as a variable, so that no quotes around {} can make it code.
+# The check runs in the background, so that a cancel restores the file even while the check ignores SIGTERM.
 _CHECK = """\
 run_check() {
   case $1 in *[!A-Za-z0-9/._+-]*) word='"$GOSSIPD_CHECKED"';; *) word=$1;; esac
   rest=$check line= status=0 mark={}
   while [ "${rest#*"$mark"}" != "$rest" ]; do line=$line${rest%%"$mark"*}$word rest=${rest#*"$mark"}; done
   (cd "$start" || cd /; export GOSSIPD_CHECKED="$1"; exec /bin/sh -c "$line$rest") \\
-    </dev/null >output 2>&1 3<&- 5<&- 6<&- || status=$?
+    </dev/null >output 2>&1 3<&- 5<&- 6<&- &
+  wait $! || status=$?
   [ "$status" != 0 ] || return 0
   sed "s/$work/.gossipd-copy/g" output
   [ -z "$(tail -c 1 output)" ] || echo
@@ -264,7 +266,8 @@ if [ -n "$old" ]; then
   tr -d '\\000' <"$old" | cmp -s - "$old" || hide "the old file is binary"
 fi
 command -v diff >/dev/null || hide "diff is not installed"
-content | LC_ALL=C diff -a -U 3 -L "$dest" -L new "${old:-/dev/null}" - || [ $? = 1 ]
+lines=$(content | LC_ALL=C diff -a -U 3 -L "$dest" -L new "${old:-/dev/null}" -) || [ $? = 1 ]
+[ -z "$lines" ] || printf '%s\\n' "$lines" | LC_ALL=C sed "s/$(printf '\\r')/^M/g"
 """
 
 # The watcher counts its sleeps, so that a step of the clock removes nothing. Stages whose watcher was killed go first.

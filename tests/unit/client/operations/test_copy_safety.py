@@ -128,6 +128,16 @@ def test_a_check_without_braces_that_fails_or_is_cancelled_restores_the_file(run
     assert contents(home) == {"file": b"new\n", ".file.backup~": b"old\n"}
 
 
+def test_a_cancel_restores_the_file_without_waiting_for_the_check(run, home, file):
+    check = f"kill $PPID; for i in $(seq 999); do grep -q old file && exec touch {home}/seen; sleep 0.01; done"
+    assert run(small(check=check))[0] == 143
+    wait_until((home / "seen").exists, "the check has seen the old file")
+
+
+def test_a_difference_shows_carriage_returns(run, file):
+    assert run(diff_payload(SMALL._replace(content=b"old\r\n"), False))[1].endswith("-old\n+old^M\n")
+
+
 def test_names_stay_text(run, home):
     name = "a b'\"$(touch ran)%s{}\\n*&"
     (home / name).mkdir()
@@ -182,7 +192,7 @@ def test_a_difference_has_no_times_and_changes_nothing(run, home, file):
 
 
 @pytest.mark.parametrize(
-    ("mode", "home_mode", "start"), [(0o640, 0o755, ""), (0o644, 0o750, ""), (0o644, 0o755, "PuTTY-User-Key-File")]
+    ("mode", "home_mode", "start"), [(0o640, 0o755, ""), (0o644, 0o750, ""), (0o644, 0o755, "PuTTY-User-Key-File-3:")]
 )
 def test_a_difference_shows_a_private_file_only_if_that_is_allowed(run, home, mode, home_mode, start):
     (home / "sub").mkdir()
