@@ -23,6 +23,7 @@ STATES = {
 # The files that belong in the packages, as patterns for their paths.
 SHIPPED = (
     r"etc/gossipd/gossipd\.toml",
+    r"etc/needrestart/conf\.d/gossipd\.conf",
     r"(usr/)?lib/systemd/system/gossipd[\w@-]*\.(service|socket)",
     r"usr/(bin|libexec)/gossip[\w-]+",
     r"usr/lib/sysusers\.d/gossipd\.conf",
