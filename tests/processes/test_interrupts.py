@@ -101,3 +101,14 @@ def test_two_signals_at_any_moment_end_the_daemon_without_a_traceback(command, t
         code, log = interrupted(command, tmp_path / "log", rng)
         assert "Traceback" not in log and "Exception" not in log and "Error" not in log, log
         assert code in (0, 1, -signal.SIGINT, -signal.SIGTERM), (code, log)
+
+
+@pytest.mark.parametrize(("name", "status"), [("agent", -signal.SIGINT), ("members", 130)])
+def test_ctrl_c_while_serf_loads_a_command_has_the_same_result_as_later(name, status):
+    program = (
+        "import signal, sys; from gossipd.serfcli import main\n"
+        "signal.signal(signal.SIGINT, signal.SIG_DFL)\n"
+        "main._dispatch = lambda argv: signal.raise_signal(signal.SIGINT)\n"
+        "sys.exit(main.main(sys.argv[1:]))"
+    )
+    assert subprocess.run([sys.executable, "-c", program, name], cwd=ROOT, timeout=END_S).returncode == status
