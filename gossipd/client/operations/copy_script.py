@@ -319,11 +319,6 @@ class Copy(NamedTuple):
         return -(-len(self.content) // PIECE_BYTES)
 
 
-def copy_payload(destination: str, name: str, mode: int, content: bytes, in_place: bool = False) -> bytes:
-    """Return the `whole_payload` of a copy without a check or a backup."""
-    return whole_payload(Copy(destination, name, mode, content, in_place))
-
-
 def whole_payload(copy: Copy) -> bytes:
     """Return a payload for exec that carries the content and installs it."""
     script = _script(copy, _FROM_ARGUMENT + _LOCATE + _LOCK + _OPEN + _MAKE_WORK + _WRITE)

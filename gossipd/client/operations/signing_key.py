@@ -109,7 +109,7 @@ def select_key(name: str, report: Report) -> SigningKey:
     key = _named_key(name, agent) if name else _default_key(agent)
     if name in ("", CERTIFICATE) or not parse_certificate(key.identity or AgentKey(key.public).blob):
         # A user who names one certificate does not want to act under another.
-        found = [*agent.keys, *map(_public_file, [_certificate_beside(key.name), *_certificate_files()])]
+        found = [*agent.keys, *map(_public_file, [certificate_beside(key.name), *_certificate_files()])]
         key = key._replace(certificates=tuple(each.blob for each in sorted(found, key=_preference) if each.certificate))
     return key._replace(may_use_agent=key.may_use_agent and agent.responds, agent_keys=tuple(agent.keys))
 
@@ -135,7 +135,7 @@ def _named_key(name: str, agent: Agent) -> SigningKey:
             content = file.read(KEY_FILE_BYTES_MAX).lstrip()
     except OSError as error:  # a comment is often the path of the key on another machine
         if not any(name.strip() in key.names for key in agent.keys):
-            for public in (f"{path}.pub", _certificate_beside(path)):
+            for public in (f"{path}.pub", certificate_beside(path)):
                 if line := _line_in_agent(_public_file(public).blob, agent):
                     return SigningKey(path, line)
         return _key_in_agent(name, agent, f"{path}: {error.strerror}")
@@ -231,7 +231,7 @@ def _default_certificate_file(agent: Agent) -> str:
 
     Without any, return CERTIFICATE if the agent has one that has not expired, so that members say what it lacks.
     """
-    paths = list(filter(os.path.isfile, map(_certificate_beside, _default_key_files())))
+    paths = list(filter(os.path.isfile, map(certificate_beside, _default_key_files())))
     for path in _certificate_files():
         identity = _public_file(path).blob
         if _line_in_agent(identity, agent) or _default_file_with(identity):
@@ -258,7 +258,7 @@ def _certificate_files() -> list[str]:
     return _key_directory_files([name for name in _key_directory_names() if name.endswith(CERTIFICATE_FILE_SUFFIX)])
 
 
-def _certificate_beside(path: str) -> str:
+def certificate_beside(path: str) -> str:
     return path.removesuffix(".pub") + CERTIFICATE_FILE_SUFFIX
 
 

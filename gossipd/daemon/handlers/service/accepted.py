@@ -98,7 +98,7 @@ class AcceptedHandlers:
 
     def signers_files(self) -> list[str]:
         """Return the files that the accepted handlers name in `signers`."""
-        return [*dict.fromkeys(handler.signers for handler in self._handlers if handler.signers)]
+        return [*dict.fromkeys(handler.signers for handler in self.signed())]
 
     def node_name(self) -> str:
         """Return the name of this node according to root's settings or the host name. Raises CannotVerify."""

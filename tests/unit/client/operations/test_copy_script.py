@@ -7,14 +7,14 @@ import subprocess
 
 import pytest
 
-from gossipd.client.operations.copy_script import copy_payload
+from gossipd.client.operations.copy_script import Copy, whole_payload
 from gossipd.model.exec_payload import logged_command
 
 
 @pytest.fixture(params=["sh", "bash"])
 def copy(request, tmp_path):
     def run(destination, content=b"new", before=b""):
-        payload = before + copy_payload(destination, "it's", 0o755, content)
+        payload = before + whole_payload(Copy(destination, "it's", 0o755, content))
         environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path)}
         done = subprocess.run(
             [request.param, "-c", 'eval "$(cat)"'], input=payload, env=environment, capture_output=True
@@ -61,7 +61,7 @@ def test_a_write_that_fails_leaves_the_old_file(copy, tmp_path):
 
 
 def test_the_log_has_the_destination_and_the_size_but_never_the_content():
-    payload = copy_payload("/it's", "name", 0o644, b"secret")
+    payload = whole_payload(Copy("/it's", "name", 0o644, b"secret"))
     assert logged_command(payload).startswith("input_bytes=6 command=") and "dest=" in logged_command(payload)
     unrecognized = logged_command(payload + b"id")
     assert unrecognized.startswith("command=") and "c2VjcmV0" not in unrecognized

@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from gossipd.client.operations.copy_script import copy_payload
+from gossipd.client.operations.copy_script import Copy, whole_payload
 from gossipd.files.links import LINKS_MAX
 from gossipd.files.permissions import ACL_ATTRIBUTE, FilePermissions
 from gossipd.model.exec_payload import INPUT_BYTES_MAX
@@ -29,7 +29,7 @@ ACL = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in E
 
 
 def run_copy(shell, path, content=NEW, in_place=False, environment=None, **options):
-    payload = copy_payload(str(path), "name", 0o644, content, in_place)
+    payload = whole_payload(Copy(str(path), "name", 0o644, content, in_place))
     done = subprocess.run(
         [*shell, "-c", 'eval "$(cat)"'], input=payload, env=environment, capture_output=True, **options
     )
