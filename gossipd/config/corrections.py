@@ -1,4 +1,4 @@
-"""Finds out why a value in a TOML file is invalid, by trying whether a common correction makes it valid."""
+"""Finds out why a value in a TOML file is invalid, by trying common corrections, and which durations lack a unit."""
 
 from __future__ import annotations
 
@@ -7,7 +7,13 @@ import tomllib
 from collections.abc import Iterator
 from contextlib import suppress
 
-from gossipd.config.value_types import ValueType
+from gossipd.config.setting import Setting
+from gossipd.config.value_types import Durations, Seconds, ValueType, show_duration
+
+MILLISECONDS_MIN = 100
+"""A smaller number without a unit is not taken for milliseconds, unless the default is below a second."""
+MILLISECONDS_FACTOR = 50
+"""Neither is a number that is less than this many times the default."""
 
 
 def cause_suffix(value_type: ValueType, value: object) -> str:
@@ -19,6 +25,27 @@ def cause_suffix(value_type: ValueType, value: object) -> str:
                 return f"; {advice}"
     defect = value_type.defect(value)
     return f"; {defect}" if defect else ""
+
+
+def milliseconds_warning(setting: Setting, value: object) -> str:
+    """Return a warning if a valid duration is a bare number that was probably meant as milliseconds, or else ""."""
+    if isinstance(setting.value_type, Durations) and isinstance(value, list):
+        return next(filter(None, (_milliseconds_warning(item, max(setting.default)) for item in value)), "")
+    if isinstance(setting.value_type, Seconds) and isinstance(value, int | float):
+        with suppress(ValueError):
+            setting.value_type.read(value / 1000)
+            return _milliseconds_warning(value, setting.default)
+    return ""
+
+
+def _milliseconds_warning(number: object, default_s: float) -> str:
+    if not isinstance(number, int | float) or number < MILLISECONDS_FACTOR * default_s:
+        return ""
+    is_whole_minutes = number % 60 == 0 and number % 500 != 0  # 300 and 3600 are seconds, but 1500 and 3000 are not.
+    if not 0 < default_s < 1 and (number < MILLISECONDS_MIN or is_whole_minutes):
+        return ""
+    text = f"{number:.12g}"
+    return f'{text} means {text} seconds; write "{text}ms" for milliseconds, or "{show_duration(number)}" to keep it'
 
 
 def _corrections(value: object) -> Iterator[tuple[object, str]]:
