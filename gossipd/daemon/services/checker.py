@@ -27,7 +27,7 @@ from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.net.interfaces import own_hosts
 from gossipd.daemon.net.sockets import Connect
 from gossipd.daemon.services import units
-from gossipd.daemon.services.checks import CannotCheck, CheckResult, check_command, check_port, checked_address
+from gossipd.daemon.services.checks import CannotCheck, CheckResult, check_command, check_port, checked_addresses
 from gossipd.daemon.tasks import Tasks
 from gossipd.model.advice import Advice, advise, command
 from gossipd.model.services.tags import (
@@ -254,9 +254,11 @@ class Checker:
 
     def _advice(self, service: Service, reason: str) -> Advice:
         """Return what the administrator should do about a service that is down for this reason."""
-        host, port = checked_address(service, self._engine.node.address[0])
+        host, port = checked_addresses(service, self._engine.node.address[0])[0]
         if reason == STOPPED:
             show = command(f"systemctl status {quote(service.unit)}")
+            if not units.lacks_drain(service.unit):
+                return advise("run:", show)
             return advise("run:", show, "if it is active, run:", command(units.enable_command(service.unit)))
         if reason in (REFUSED, TIMEOUT, NETWORK) and not service.run and _is_foreign(host):
             return advise(

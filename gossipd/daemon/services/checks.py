@@ -1,13 +1,12 @@
 """Performs one check of a service: a TCP connection, an HTTP request or a command, in bounded time and memory.
 
-HTTP is spoken by hand, because only the status line matters, and http.client blocks.
+HTTP is spoken by hand, because only the status and the length matter, and http.client blocks.
 """
 
 from __future__ import annotations
 
 import errno
 import os
-import re
 import socket
 import ssl
 import struct
@@ -27,21 +26,16 @@ from gossipd.daemon.handlers.launch.process import SHELL_SIGNAL_BASE, ProcessRes
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.health.faults import shortage_fault
 from gossipd.daemon.net.sockets import Connect
+from gossipd.daemon.services.http_response import Response
 from gossipd.daemon.services.tls import tls_context
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import ConfigError, GossipdError
-from gossipd.model.services.tags import NETWORK, NOT_HTTP, REFUSED, TIMEOUT, TLS
+from gossipd.model.services.tags import NETWORK, NOT_HTTP, PARTIAL, REFUSED, TIMEOUT, TLS
 from gossipd.text import to_bytes
 
-RESPONSE_BYTES_MAX = 65536  # At most this much of an HTTP response is read.
-RESPONSE_END_S = 0.1  # The rest of a response is read for this long, because servers log connections that are reset.
 RESULT_GRACE_S = 10.0  # The handler service may need this much longer than a command's timeout to start and reply.
 DETAIL_LENGTH_MAX = 200  # This many characters of a command's last line are kept.
 
-_HTTP = b"HTTP/"
-_STATUS_LINE = re.compile(rb"HTTP/\d\.\d +([1-9]\d\d)[ \r\n]")
-_END_OF_HEADER = re.compile(rb"\r?\n\r?\n")
-_SWITCHING_PROTOCOLS = 101
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # a struct linger with a time of zero
 
 
@@ -57,37 +51,45 @@ class CannotCheck(GossipdError):
     """A check could not be performed, which says nothing about the service."""
 
 
-def checked_address(service: Service, host: str) -> Address:
-    """Return the address that a check connects to on a node that advertises `host`. It is always on this machine."""
+def checked_addresses(service: Service, host: str) -> list[Address]:
+    """Return the addresses that a check tries on a node that advertises `host`. They are always on this machine."""
     url = service.url
     if url is None:
-        return host, service.port
+        return [(host, service.port)]
+    if url.host == "localhost":
+        return [("127.0.0.1", url.port), ("::1", url.port)]
     with suppress(ValueError):
-        if (address := ip_address("127.0.0.1" if url.host == "localhost" else url.host)).is_loopback:
-            return str(address), url.port
-    return host, url.port
+        if (address := ip_address(url.host)).is_loopback:
+            return [(str(address), url.port)]
+    return [(host, url.port)]
 
 
 async def check_port(service: Service, host: str, connect: Connect) -> CheckResult:
     """Connect to the service at `host`, and send its HTTP request if it has one. Raises CannotCheck."""
-    address = checked_address(service, host)
-    where = format_address(address)
-    url = service.url or CheckUrl("http", where, *address, service.http)
-    request = f"GET {url}" if url.authority == where else f"GET {url} at {where}"
+    addresses = checked_addresses(service, host)
+    where = request = " or ".join(map(format_address, addresses))
+    url = service.url or CheckUrl("http", where, *addresses[0], service.http)
     context = await _load_tls_context(service) if url.scheme == "https" else None
-    with trio.move_on_after(service.timeout_s) as scope:
+    deadline = trio.current_time() + service.timeout_s
+    with trio.move_on_at(deadline) as scope:
         try:
-            async with await connect(address) as stream:
-                _protect_ports(stream, address, service.port)
+            stream, address = await _connect_to_any(addresses, service.port, connect)
+            async with stream:
                 if not service.http:
                     return CheckResult("")
+                where = format_address(address)
+                request = f"GET {url}" if url.authority == where else f"GET {url} at {where}"
                 if context:
                     stream = trio.SSLStream(stream, context, server_hostname=url.host, https_compatible=True)
                     await stream.do_handshake()
-                reason, received = await _request(stream, url)
+                await _send_request(stream, url)
+                response = Response(stream)
+                reason = await response.read_status()
                 scope.deadline = inf
+                if not reason and (defect := await response.read_body(deadline)):
+                    return CheckResult(PARTIAL, f"{request}: {defect}")
                 if reason != NOT_HTTP:
-                    await _discard_rest(stream, received)
+                    await response.discard_rest()
                 return CheckResult(reason, request)
         except ConnectionRefusedError:
             return CheckResult(REFUSED, f"nothing listens at {where}")
@@ -97,10 +99,37 @@ async def check_port(service: Service, host: str, connect: Connect) -> CheckResu
                 return CheckResult(TLS, f"{request}: {_describe_tls_error(cause)}")
             number = cause.errno if isinstance(cause, OSError) else None
             text = os.strerror(number) if number else "the connection was closed"
-            if shortage_fault(cause) or number == errno.ENOBUFS:
+            if _is_shortage(cause):
                 raise CannotCheck(f"cannot open a connection: {text}") from None
             return CheckResult(NETWORK, f"{where}: {text}")
     return CheckResult(TIMEOUT, f"no response from {where} within {service.timeout_s:g} s")
+
+
+def _is_shortage(error: BaseException) -> bool:
+    return bool(shortage_fault(error)) or (isinstance(error, OSError) and error.errno == errno.ENOBUFS)
+
+
+async def _connect_to_any(
+    addresses: list[Address], service_port: int, connect: Connect
+) -> tuple[trio.abc.Stream, Address]:
+    """Return a connection to the first address that accepts one, and that address.
+
+    Raises the OSError of the first address, because that of ::1 may only mean that the machine has no IPv6.
+    """
+    errors = []
+    for address in addresses:
+        stream = None
+        try:
+            stream = await connect(address)
+            _protect_ports(stream, address, service_port)
+            return stream, address
+        except OSError as error:
+            if stream:
+                await trio.aclose_forcefully(stream)
+            if _is_shortage(error):
+                raise
+            errors.append(error)
+    raise errors[0]
 
 
 async def _load_tls_context(service: Service) -> ssl.SSLContext:
@@ -134,50 +163,10 @@ def _protect_ports(stream: trio.abc.Stream, address: Address, service_port: int)
         raise ConnectionRefusedError
 
 
-async def _request(stream: trio.abc.Stream, url: CheckUrl) -> tuple[str, int]:
-    """Send a GET request. Return the reason that its response gives, and the number of bytes that were read."""
+async def _send_request(stream: trio.abc.Stream, url: CheckUrl) -> None:
     header = f"Host: {url.authority}\r\nUser-Agent: gossipd\r\nAccept: */*\r\nConnection: close\r\n"
     with suppress(trio.BrokenResourceError):  # The server may have responded without reading.
         await stream.send_all(f"GET {url.path} HTTP/1.1\r\n{header}\r\n".encode())
-    parser = StatusParser()
-    while (reason := parser.reason) is None:
-        parser.feed(await stream.receive_some(RESPONSE_BYTES_MAX - parser.received))
-    return reason, parser.received
-
-
-class StatusParser:
-    """Finds the final status of an HTTP response, behind any interim responses such as 103 Early Hints."""
-
-    def __init__(self) -> None:
-        self.reason: str | None = None  # This is None until the response has passed ("") or failed.
-        self.received = 0
-        self._unparsed = b""
-
-    def feed(self, data: bytes | bytearray) -> None:
-        """Parse the next bytes. Empty `data` means that the connection was closed."""
-        self.received += len(data)
-        text = self._unparsed + data
-        start = 0
-        while status_line := _STATUS_LINE.match(text, start):
-            status = int(status_line[1])
-            if status >= 200 or status == _SWITCHING_PROTOCOLS:
-                self.reason = "" if 200 <= status < 400 else f"http-{status}"
-                return
-            end = _END_OF_HEADER.search(text, status_line.end() - 1)
-            if not end:
-                break
-            start = end.end()
-        self._unparsed = rest = text[start:]
-        may_become_status = _HTTP.startswith(rest[: len(_HTTP)]) and b"\n" not in rest
-        if not data or self.received >= RESPONSE_BYTES_MAX or not (status_line or may_become_status):
-            self.reason = NOT_HTTP
-
-
-async def _discard_rest(stream: trio.abc.Stream, received: int) -> None:
-    """Read until the server closes the connection, within RESPONSE_END_S and RESPONSE_BYTES_MAX."""
-    with trio.move_on_after(RESPONSE_END_S), suppress(trio.BrokenResourceError):
-        while received < RESPONSE_BYTES_MAX and (data := await stream.receive_some(RESPONSE_BYTES_MAX - received)):
-            received += len(data)
 
 
 async def check_command(service: Service, host: str, node_name: str, launcher: Launcher) -> CheckResult:

@@ -6,7 +6,9 @@ Files need neither D-Bus nor a change to the daemon's sandbox. systemd/gossipd-d
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterable, Iterator
+from math import inf
 from shlex import quote
 
 from gossipd.config.services import Service
@@ -17,6 +19,8 @@ INVOCATIONS = "/run/systemd/units"
 """systemd keeps a link in this directory for each unit that runs."""
 UNIT_DIRECTORIES = ("/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
 """An enabled instance has a link below one of these directories."""
+DRAIN_START_S = 90.0
+"""An instance may start this long after its unit has begun to. This is systemd's default time limit for a start."""
 
 
 def is_active(unit: str) -> bool:
@@ -31,13 +35,40 @@ def is_stopping_as_planned(unit: str) -> bool:
 
 def is_drain_enabled(unit: str) -> bool:
     """Return True if systemd starts the unit's gossipd-drain@ instance together with it."""
-    link = f"{unit}.service.wants/gossipd-drain@{unit}.service"
-    return any(os.path.lexists(f"{directory}/{link}") for directory in UNIT_DIRECTORIES)
+    return any(map(os.path.lexists, _drain_links(unit)))
+
+
+def _drain_links(unit: str) -> list[str]:
+    return [f"{directory}/{unit}.service.wants/gossipd-drain@{unit}.service" for directory in UNIT_DIRECTORIES]
 
 
 def runs_without_drain(unit: str) -> bool:
     """Return True if the unit runs and its gossipd-drain@ instance does not, as after `enable` without `--now`."""
     return os.path.lexists(f"{INVOCATIONS}/invocation:{unit}.service") and not os.path.isdir(f"{MARKERS}/{unit}")
+
+
+def lacks_drain(unit: str) -> bool:
+    """Return True if the unit's gossipd-drain@ instance needs `enable_command`, and is not merely yet to start."""
+    return not is_drain_enabled(unit) or (runs_without_drain(unit) and not _is_drain_queued(unit))
+
+
+def _is_drain_queued(unit: str) -> bool:
+    """Return True if the unit began to start recently, and its instance has been neither enabled nor stopped since.
+
+    systemd has then queued the instance, which waits until both the unit and gossipd have started.
+    """
+    started_at = _modified_at(f"{INVOCATIONS}/invocation:{unit}.service")
+    held = f"{MARKERS}/{unit}.service.held"  # gossipd-resume creates this if the instance is stopped on its own.
+    changed_at = max(map(_modified_at, [held, *_drain_links(unit)]))
+    return changed_at < started_at and abs(time.time() - started_at) < DRAIN_START_S
+
+
+def _modified_at(path: str) -> float:
+    """Return the wall time at which a file or link was last modified, or -inf if that is unknown."""
+    try:
+        return os.lstat(path).st_mtime
+    except OSError:
+        return -inf
 
 
 def enable_command(unit: str) -> str:
@@ -48,7 +79,7 @@ def enable_command(unit: str) -> str:
 def unit_warnings(services: Iterable[Service]) -> Iterator[str]:
     """Yield a warning for each service that is or will be down because its gossipd-drain@ instance is missing."""
     for service in services:
-        if service.unit and (not is_drain_enabled(service.unit) or runs_without_drain(service.unit)):
+        if service.unit and lacks_drain(service.unit):
             yield (
                 f"service {service.name} counts as down unless gossipd-drain@{service.unit} runs; "
                 f"run: {enable_command(service.unit)}"

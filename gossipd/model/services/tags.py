@@ -46,6 +46,7 @@ REFUSED = "refused"
 TIMEOUT = "timeout"
 NETWORK = "network"
 NOT_HTTP = "not-http"
+PARTIAL = "partial"
 TLS = "tls"
 RISING = "rising"
 FLAPPING = "flapping"
@@ -57,6 +58,7 @@ _DESCRIPTIONS = {
     TIMEOUT: "the check timed out",
     NETWORK: "the connection failed",
     NOT_HTTP: "the response is not HTTP",
+    PARTIAL: "the response is incomplete",
     TLS: "the TLS connection failed",
     RISING: "its check passes, but has not passed often enough yet",
     FLAPPING: "its check passes, but has failed too often",

@@ -312,6 +312,7 @@ def test_a_unit_gets_a_warning_unless_its_drain_instance_is_enabled_and_runs_wit
         return list(units.unit_warnings([Service("web", 80, unit=unit), Service("db", 1)]))
 
     (tmp_path / "invocation:nginx.service").symlink_to("id")
+    os.utime(tmp_path / "invocation:nginx.service", (0, 0), follow_symlinks=False)
     assert warnings("nginx") == []
     (markers / "active").unlink()
     markers.rmdir()
@@ -478,3 +479,43 @@ async def test_the_checks_for_rise_and_fall_are_a_whole_interval_apart():
         machine.error = errno.ECONNREFUSED
         assert await machine.tag_after(20.0) == "80"
         assert await machine.tag_after(1.0) == "80:down:refused"
+
+
+@pytest.mark.parametrize(
+    ("enabled_s", "started_s", "held_s", "is_advised"),
+    [
+        (999, None, None, False),
+        (999, units.DRAIN_START_S - 20, None, False),
+        (999, 5, 10, False),
+        (999, 10, 5, True),
+        (5, 10, None, True),
+        (None, 5, None, True),
+        (None, None, None, True),
+        (999, units.DRAIN_START_S + 1, None, True),
+    ],
+)
+@in_virtual_time
+async def test_a_drain_unit_that_is_yet_to_start_gets_no_advice(
+    markers, tmp_path, enabled_s, started_s, held_s, is_advised
+):
+    (markers / "active").unlink()
+    markers.rmdir()
+    ages_s = {
+        tmp_path / "nginx.service.wants/gossipd-drain@nginx.service": enabled_s,
+        tmp_path / "invocation:nginx.service": started_s,
+        tmp_path / "units/nginx.service.held": held_s,
+    }
+    for path, age_s in ages_s.items():
+        path.unlink(missing_ok=True)
+        if age_s:
+            path.symlink_to("nothing")
+            os.utime(path, (0, time.time() - age_s), follow_symlinks=False)
+    async with a_machine(NGINX) as machine:
+        advice = [part.text for part in machine.checker.explanations()["web"].advice]
+    assert "systemctl status nginx" in advice
+    assert (units.enable_command("nginx") in advice) == is_advised
+    assert any(units.unit_warnings([NGINX])) == is_advised
+
+
+def test_a_stopped_drain_unit_is_recognized_by_the_file_that_gossipd_resume_creates():
+    assert 'touch "$MARKERS/$1.held"' in (ROOT / "systemd/gossipd-resume").read_text()

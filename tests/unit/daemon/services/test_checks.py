@@ -15,18 +15,27 @@ from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.net.sockets import connect_tcp
 from gossipd.daemon.services.checks import (
     DETAIL_LENGTH_MAX,
-    RESPONSE_BYTES_MAX,
-    RESPONSE_END_S,
     RESULT_GRACE_S,
     CannotCheck,
     CheckResult,
     check_command,
     check_port,
 )
+from gossipd.daemon.services.http_response import (
+    HEADER_BYTES_MAX,
+    READS_MAX,
+    RESPONSE_BYTES_MAX,
+    RESPONSE_END_S,
+    STREAM_S,
+)
 from tests.support.virtual import in_real_time, in_virtual_time
 
 WEB = Service("web", 80, http="/health?token=secret")
 OK = b"HTTP/1.1 200 OK\r\n\r\n"
+SIZED = b"HTTP/1.1 200 OK\r\ncontent-LENGTH: %d\r\n\r\n"
+CHUNKED = b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n"
+CHUNK = b"2\r\nok\r\n"
+STREAM_END_S = STREAM_S + RESPONSE_END_S
 
 
 class Server(trio.abc.Stream):
@@ -75,14 +84,40 @@ class Server(trio.abc.Stream):
         (Server(b"HTTP/1.1 400 Bad Request\r\n"), "http-400", 0.0),
         (Server(b"HTTP/1.1 101 Switching Protocols\r\n"), "http-101", 0.0),
         (Server(OK, then="reset"), "", 0.0),
-        (Server(OK, then="hang"), "", RESPONSE_END_S),
+        (Server(OK, then="hang"), "partial", 2.0),
+        (Server(OK[:-2], then="hang"), "partial", 2.0),
+        (Server(OK, b"x", then="hang"), "", STREAM_END_S),
+        (Server(OK, b"x", then="repeat", pause_s=0.9), "", 2.0 + RESPONSE_END_S),
+        (Server(OK[:-2], b"Content-Type: text/event-stream\r\n\r\n", then="hang"), "", RESPONSE_END_S),
+        (Server(OK[:-2], b"x" * HEADER_BYTES_MAX, then="hang"), "", STREAM_END_S),
+        (Server(OK[:-2], b"Content-Length: " + b"9" * 5000 + b"\r\n\r\n"), "", 0.0),
+        (Server(b"HTTP/1.1 204 \r\n\r\n", then="hang"), "", RESPONSE_END_S),
+        (Server(SIZED.replace(b"200", b"304") % 9), "", 0.0),
+        (Server(SIZED.replace(b"200", b"503") % 9, then="hang"), "http-503", RESPONSE_END_S),
+        (Server(b"HTTP/1.1 103 \r\nContent-Length: 9\r\n\r\n" + OK), "", 0.0),
+        (Server(SIZED % 2 + b"o", b"k", then="hang"), "", RESPONSE_END_S),
+        (Server(SIZED % 2, b"ok\n", then="reset"), "", 0.0),
+        (Server(SIZED % 3, b"ok"), "partial", 0.0),
+        (Server(SIZED % 3, b"ok", then="reset"), "partial", 0.0),
+        (Server(SIZED % 3, b"ok", then="hang"), "partial", 2.0),
+        (Server(SIZED % RESPONSE_BYTES_MAX, b"x", then="repeat", pause_s=0.25), "partial", 2.0),
+        (Server(SIZED % (RESPONSE_BYTES_MAX + 1), b"x", then="repeat", pause_s=0.25), "", 0.25 + STREAM_END_S),
+        (Server(SIZED % 2**40, b"x", then="hang"), "partial", 2.0),
+        (Server(SIZED % 2**40, b"x" * 60000, then="repeat"), "", 0.0),
+        (Server(CHUNKED + b"0\r\n\r\n", then="hang"), "", RESPONSE_END_S),
+        (Server(*(bytes([byte]) for byte in CHUNKED + CHUNK + b"000;a=b\r\nSum: 1\r\n\r\n")), "", 0.0),
+        (Server(CHUNKED, CHUNK), "partial", 0.0),
+        (Server(CHUNKED, b"10\r\n"), "partial", 0.0),
+        (Server(CHUNKED, then="hang"), "partial", 2.0),
+        (Server(CHUNKED, CHUNK, then="hang"), "", STREAM_END_S),
+        (Server(CHUNKED, CHUNK * 9000, then="repeat"), "", 0.0),
         (Server(OK, b"x" * 5000, then="repeat"), "", 0.0),
-        (Server(OK, b"x", then="repeat", pause_s=0.01), "", RESPONSE_END_S + 0.02),
+        (Server(OK, b"x", then="repeat", pause_s=0.01), "", STREAM_END_S + 0.02),
         (Server(), "not-http", 0.0),
         (Server(b"HTTP/1.1 2000 OK\r\n"), "not-http", 0.0),
         (Server(b"HTTP/1.1 OK\r\n", then="hang"), "not-http", 0.0),
         (Server(b"HTTP/1.1 100\n\n" + OK), "", 0.0),
-        (Server(OK, then="hang", pause_s=1.95), "", 1.95 + RESPONSE_END_S),
+        (Server(SIZED % 0, then="hang", pause_s=1.95), "", 1.95 + RESPONSE_END_S),
         (Server(b"SSH-2.0-OpenSSH", then="hang"), "not-http", 0.0),
         (Server(b"\xff\x00" * 999, then="repeat"), "not-http", 0.0),
         (Server(b"HTTP/", b"1" * 999, then="repeat"), "not-http", 0.0),
@@ -98,7 +133,8 @@ async def test_any_response_gets_a_result_in_bounded_time_and_memory(server, rea
     result = await check_port(WEB, "10.0.0.2", server.connect)
     assert result.reason == reason and "secret" not in result.detail
     assert trio.current_time() - started_at <= within_s + 1e-6
-    assert server.sent_bytes <= RESPONSE_BYTES_MAX and server.is_closed
+    assert server.sent_bytes <= (HEADER_BYTES_MAX if reason == "not-http" else RESPONSE_BYTES_MAX)
+    assert server.is_closed
 
 
 @in_virtual_time
@@ -113,7 +149,7 @@ async def test_the_request_names_an_ipv6_host_in_brackets_and_a_tcp_check_sends_
 
 @in_virtual_time
 async def test_the_body_is_read_before_the_connection_is_closed():
-    server = Server(OK, b"all ", b"is well")
+    server = Server(OK, *[b"x" * 50000] * 60, pause_s=0.01)
     assert await check_port(WEB, "10.0.0.2", server.connect) == CheckResult("", "GET http://10.0.0.2:80/health")
     assert server.pieces == []
 
@@ -258,3 +294,34 @@ async def test_a_server_can_bind_the_source_port_of_an_open_connection():
     with socket.create_server(("127.0.0.1", 0)) as other:
         async with await connect_tcp(other.getsockname()) as stream:
             assert stream.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR)
+
+
+@in_virtual_time
+async def test_a_stream_of_tiny_pieces_takes_a_bounded_number_of_reads():
+    server = Server(OK, b"x", then="repeat")
+    assert (await check_port(WEB, "10.0.0.2", server.connect)).reason == ""
+    assert server.sent_bytes == len(OK) + READS_MAX - 1
+
+
+@pytest.mark.parametrize(
+    ("then", "text"), [("hang", "timed out waiting for"), ("close", "the connection ended without")]
+)
+@in_virtual_time
+async def test_an_incomplete_body_is_described_by_what_it_lacks(then, text):
+    result = await check_port(WEB, "10.0.0.2", Server(SIZED % 9, b"ok", then=then).connect)
+    assert result.detail == f"GET http://10.0.0.2:80/health: {text} 7 of 9 bytes"
+
+
+@in_virtual_time
+async def test_localhost_is_tried_over_ipv6_if_ipv4_accepts_no_connection():
+    async def check(ipv4, ipv6):
+        connectors = {"127.0.0.1": ipv4, "::1": ipv6}
+        return await check_port(replace(WEB, http="http://localhost"), "10.0.0.2", lambda to: connectors[to[0]](to))
+
+    refused = failing(errno.ECONNREFUSED)
+    assert await check(refused, Server(OK).connect) == CheckResult("", "GET http://localhost/ at [::1]:80")
+    assert (await check(Server(b"HTTP/1.1 503 ").connect, Server(OK).connect)).reason == "http-503"
+    nothing = CheckResult("refused", "nothing listens at 127.0.0.1:80 or [::1]:80")
+    assert await check(refused, failing(errno.EAFNOSUPPORT)) == nothing
+    with pytest.raises(CannotCheck):
+        await check(refused, failing(errno.EMFILE))
