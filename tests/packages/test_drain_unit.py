@@ -22,6 +22,8 @@ ExecStop=/bin/sh -c 'test -z "$MAINPID" || date +%%s.%%N >/root/stopped'
 [Install]
 WantedBy=multi-user.target
 """
+# Without a console, the real shell would exit, and the boot would continue.
+IDLE_SHELL = "[Service]\nExecStart=\nExecStart=/bin/sleep 1000\nStandardInput=null\n"
 UNITS = {
     "app.service": APP.format(""),
     "app@.service": APP.format(""),
@@ -29,8 +31,13 @@ UNITS = {
     r"a\x2db:c.d.service": APP.format(""),
     "always.service": APP.format("Restart=always\nRestartSec=0"),
     "broken.service": APP.format("ExecStartPre=/bin/test -e /run/repaired\nRestart=on-failure\nRestartSec=0.5"),
+    "kept.service": "[Unit]\nIgnoreOnIsolate=yes\n[Service]\nExecStart=/bin/sleep 1000\n",
+    "own.target": "[Unit]\nRequires=basic.target\nAllowIsolate=yes\n",
+    "rescue.service.d/shell.conf": IDLE_SHELL,
+    "emergency.service.d/shell.conf": IDLE_SHELL,
     "gossipd-drain@.service.d/short.conf": f"[Service]\nEnvironment=DRAIN_SECONDS={DRAIN_S}\n",
 }
+AWAIT_JOBS = f"timeout {WITHIN_S} sh -c 'while systemctl list-jobs --no-legend | grep -q .; do sleep 0.1; done'"
 # This loop records the time at which it first sees the file "planned" without the file "active".
 WATCH = """rm -f /root/planned /root/stopped; for try in $(seq 1500); do
 test "$(ls '/run/gossipd-units/{}' 2>&1)" = planned && exec date +%s.%N >/root/planned; sleep 0.01; done"""
@@ -139,6 +146,22 @@ def test_the_sandbox_has_no_capabilities_and_one_writable_directory(machine):
     summary = machine.run("systemd-analyze security --no-pager gossipd-drain@probe | tail -n 1")
     assert float(summary.split(":")[1].split()[0]) <= EXPOSURE_MAX
     machine.run("systemctl stop probe; rm -r /etc/systemd/system/gossipd-drain@probe.service.d")
+
+
+@pytest.mark.parametrize("target", ["own", "rescue", "emergency"])
+def test_an_isolate_drains_the_unit_and_reaches_its_target(machine, target):
+    assert_drains_first(machine, "app", f"systemctl isolate {target}.target && {AWAIT_JOBS}")
+    assert machine.output(f"systemctl is-active {target}.target gossipd").split() == ["active", "inactive"]
+    if target != "own":
+        machine.run("! systemctl is-active gossipd-resume")
+    machine.run("systemctl isolate multi-user.target")
+    wait_until_active(machine, "app")
+
+
+def test_an_isolate_does_not_drain_a_unit_that_it_leaves_running(machine):
+    machine.run("systemctl start gossipd-drain@kept; systemctl isolate multi-user.target")
+    machine.run(AWAIT_JOBS)
+    assert files(machine, "kept") == ["active"]
 
 
 def test_a_shutdown_waits_for_the_drain_while_gossipd_runs_and_the_next_boot_resumes(machine):
