@@ -11,6 +11,7 @@ import os
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from time import localtime, strftime
 
 import trio
@@ -23,6 +24,7 @@ from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.seeds import Seeds
 from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, shortage_fault
+from gossipd.daemon.health.rejected_upgrade import poll_rejected_upgrade
 from gossipd.daemon.log.member_events import log_troubles
 from gossipd.daemon.log.notices import describe_failure
 from gossipd.daemon.settings.settings import Settings
@@ -66,6 +68,7 @@ class Health:
         self._first_seen: dict[str, float] = {}  # By cause, for troubles whose source does not record their start.
         engine.faults.add_poll(self._poll_descriptors)
         engine.faults.add_poll(self._poll_broadcasts)
+        engine.faults.add_poll(partial(poll_rejected_upgrade, engine.faults))
 
     def troubles(self) -> list[Trouble]:
         """Return everything that is currently wrong with this machine or the cluster."""

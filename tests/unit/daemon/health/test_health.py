@@ -16,6 +16,7 @@ from gossipd.config.schema import Config, DiscoverySection
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.guard import Guard
 from gossipd.daemon.address.watcher import AddressWatcher
+from gossipd.daemon.health import rejected_upgrade
 from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, Faults
 from gossipd.daemon.health.health import DISCOVERY_START_S, STARTING_MAX_S, Health
 from gossipd.daemon.lifecycle import Lifecycle
@@ -100,6 +101,20 @@ def test_each_trouble_of_this_machine_has_its_reason_and_advice():
         Trouble(TroubleCause.RESTART, (), 10.0, restart, advise("run:", command("systemctl restart gossipd"))),
         Trouble(TroubleCause.ADDRESS, (), 10.0, "waiting for eth0", advise("run:", command("ip addr"))),
     ]
+
+
+def test_settings_that_a_package_rejected_are_a_shared_trouble_only_for_the_marked_run(tmp_path, monkeypatch):
+    monkeypatch.setattr(rejected_upgrade, "MARKER_PREFIX", f"{tmp_path}/rejected.")
+    monkeypatch.setenv("INVOCATION_ID", "current")
+    machine = Machine()
+    (tmp_path / "rejected.earlier").mkdir()
+    assert machine.causes() == []
+    (tmp_path / "rejected.current").mkdir()
+    assert [trouble.cause for trouble in machine.health.shared_troubles()] == ["settings"]
+    (tmp_path / "rejected.current").rename(tmp_path / "rejected.")
+    assert machine.causes() == []
+    monkeypatch.delenv("INVOCATION_ID")
+    assert machine.causes() == []
 
 
 def test_a_trouble_without_a_known_start_dates_from_when_it_last_appeared():
