@@ -17,7 +17,7 @@ from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import REBUILD_SHARE, CurrentCatalog, services_of
 from gossipd.model.services.catalog import Catalog
 
-HOLD_S = 2.0  # Queries wait at most this long for the rejoin after a start, or for the end of a merge.
+HOLD_S = 2.0  # Queries wait at most this long for each of these: the node's address, the rejoin, and a merge.
 HOLD_POLL_S = 0.01
 
 
@@ -29,7 +29,7 @@ class CurrentZones:
         self._catalog = catalog
         self._readiness = readiness
         self._settings = settings
-        self._rejoin_deadline = engine.clock() + HOLD_S
+        self._rejoin_deadline = engine.clock() + HOLD_S if engine.has_address.is_set() else inf
         self._merge_deadline = inf
         self._rebuild_not_before = -inf
         self._version = -1  # The version of the member list in the zones.
@@ -47,10 +47,17 @@ class CurrentZones:
     async def wait_until_settled(self) -> None:
         """Wait for the rejoin until HOLD_S after the start, and for a merge until HOLD_S after a query first met it.
 
+        A node that starts before the network cannot rejoin yet, and notices its address later than the applications do.
+        Queries therefore wait for the address too, and the time for the rejoin begins when one of them finds it.
+
         This returns without a checkpoint if there is nothing to wait for.
         """
         clock = self._engine.clock
         node = self._engine.node
+        if self._rejoin_deadline == inf:
+            if not await self._wait_for_address():
+                return
+            self._rejoin_deadline = min(self._rejoin_deadline, clock() + HOLD_S)
         while clock() < self._rejoin_deadline and self.get().is_uncertain:
             await trio.sleep(HOLD_POLL_S)
         if not node.is_adding_members:
@@ -61,6 +68,14 @@ class CurrentZones:
             await trio.sleep(HOLD_POLL_S)
         if not node.is_adding_members:
             self._merge_deadline = inf
+
+    async def _wait_for_address(self) -> bool:
+        """Wait up to HOLD_S for the node's first address, and return True if it has one."""
+        has_address = self._engine.has_address
+        if not has_address.is_set():
+            with trio.move_on_after(HOLD_S):
+                await has_address.wait()
+        return has_address.is_set()
 
     def _is_list_incomplete(self) -> bool:
         return self._engine.node.is_adding_members or bool(self._readiness.uncertain_reason())

@@ -79,6 +79,29 @@ async def test_queries_stop_waiting_for_a_rejoin_that_does_not_come():
 
 
 @in_virtual_time
+async def test_queries_wait_for_a_late_address_and_then_for_the_rejoin():
+    cluster = Cluster(not_ready=ALONE)
+    cluster.has_address = trio.Event()
+    zones = current(cluster)
+    for _ in range(2):
+        await trio.sleep(60)
+        assert await waited_s(zones) == HOLD_S
+        assert answer(zones) == ("SERVFAIL",)
+    assert await waited_s(zones, cluster.has_address.set) == 0.5 + HOLD_S
+    assert await waited_s(zones) == 0
+
+
+@in_virtual_time
+async def test_a_query_right_after_a_late_address_waits_only_until_the_rejoin():
+    cluster = Cluster(not_ready=ALONE)
+    cluster.has_address = trio.Event()
+    zones = current(cluster)
+    await trio.sleep(60)
+    cluster.has_address.set()
+    assert await waited_s(zones, lambda: setattr(cluster, "not_ready", "")) == 0.5
+
+
+@in_virtual_time
 async def test_half_of_the_members_are_not_enough_after_all_have_restarted():
     cluster = Cluster(ONE)
     cluster.missing = [TWO, THREE]
