@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from tests.bench.stand_in import StandIn
+from tests.packages.conftest import INSTALL, invocation
 from tests.support.paths import ROOT
 from tests.support.processes import wait_until
 
@@ -28,6 +29,44 @@ UPSTREAM = (
     "--host-record=db.internal,192.0.2.1 --host-record=db.example,192.0.2.2"
 )
 UNBOUND_OUTAGE_S = 95
+INSTALL_RESOLVED = "dpkg -i /root/systemd-resolved_*.deb"
+ENABLE_RESOLVED = "systemctl restart systemd-resolved && systemctl enable --now gossipd-resolved"
+OWN_UNIT = "/etc/systemd/system/gossipd-resolved.service"
+# This application prints the result of each lookup, and needs a second to stop.
+SHOP = """import signal, socket, time
+signal.signal(signal.SIGTERM, lambda *_: signal.alarm(1))
+for _ in range(10000):
+    try:
+        print(socket.getaddrinfo("db.service.internal", 5432)[0][4][0], flush=True)
+    except OSError as error:
+        print(error, flush=True)
+    time.sleep(0.02)
+"""
+SHOP_UNIT = """[Service]
+ExecStart=python3 -IS /root/shop.py
+SuccessExitStatus=SIGALRM
+StandardOutput=append:/root/lookups
+[Install]
+WantedBy=multi-user.target
+"""
+# The machine loses its address at shutdown, and gets it back late in the next boot, as with slow DHCP.
+LATE_NETWORK_UNITS = {
+    "release": """[Unit]
+Before=gossipd.service
+[Service]
+RemainAfterExit=yes
+ExecStop=ip address delete 10.47.0.1/24 dev eth0
+""",
+    "lease": """[Unit]
+Before=network-online.target
+[Service]
+Type=oneshot
+ExecStart=sleep 5
+ExecStart=ip address add 10.47.0.1/24 dev eth0
+[Install]
+WantedBy=network-online.target
+""",
+}
 
 
 @pytest.fixture
@@ -104,15 +143,11 @@ def test_unbound_resolves_names_right_after_a_long_stop_of_gossipd(machine):
 
 def test_systemd_resolved_sends_only_the_two_zones_to_gossipd(machine):
     machine.write("/etc/systemd/resolved.conf.d/site.conf", "[Resolve]\nDNS=127.0.0.1:5300\n")
-    machine.run("dpkg -i /root/systemd-resolved_*.deb")
-    copy_from_manual(machine, "/etc/systemd/system/gossipd-resolved.service")
-    machine.run("systemctl enable gossipd-resolved; systemctl restart systemd-resolved")
-    machine.wait("getent ahostsv4 lb.node.internal", WITHIN_S)
-    machine.power_off()
-    machine.boot()
-    machine.wait("getent ahostsv4 lb.node.internal", WITHIN_S)
-    machine.run(f"{UPSTREAM}; systemctl restart systemd-resolved")
-    machine.wait("getent ahostsv4 lb.node.internal", WITHIN_S)
+    machine.run(f"{INSTALL_RESOLVED} && {ENABLE_RESOLVED}")
+    started = invocation(machine, "gossipd-resolved")
+    machine.run("systemctl restart systemd-resolved")
+    assert resolve(machine, "lb.node.internal") == "127.0.0.1"
+    assert invocation(machine, "gossipd-resolved") == started
     with instances(machine, 6):
         assert_curl_uses_all_instances(machine)
 
@@ -125,6 +160,69 @@ def test_systemd_resolved_sends_only_the_two_zones_to_gossipd(machine):
     assert queued_bytes() == 0
     machine.output("dig +time=1 +tries=1 web.service.internal")
     assert queued_bytes() > 0
+
+
+@pytest.mark.parametrize("resolver", ["dnsmasq", "unbound", "systemd-resolved"])
+def test_an_application_loses_no_lookup_through_reboots_and_a_restart_of_gossipd(boot, installed, resolver):
+    app, db = boot("app", "db", layers=installed)
+    db.write("/etc/gossipd/node.toml", 'node.tags."service:db" = "5432"')
+    db.run("systemctl enable --now gossipd")
+    copy_from_manual(app, "/etc/gossipd/dns.toml")
+    app.run("systemctl enable --now gossipd && gossipctl join 10.47.0.2")
+    app.run("rm -f /etc/resolv.conf; echo nameserver 127.0.0.1 >/etc/resolv.conf")
+    if resolver == "systemd-resolved":
+        app.run(f"{INSTALL_RESOLVED} && {ENABLE_RESOLVED}")
+    else:
+        # systemd-nspawn replaces this file at each boot.
+        app.write("/etc/tmpfiles.d/resolv.conf", "f+ /etc/resolv.conf - - - - nameserver 127.0.0.1\n")
+        [recipe] = (path for path in MANUAL if resolver in path)
+        copy_from_manual(app, recipe)
+        app.run(f"systemctl enable --now {resolver}")
+    app.write("/root/shop.py", SHOP)
+    app.write("/etc/systemd/system/shop.service", SHOP_UNIT)
+    copy_from_manual(app, "/etc/systemd/system/shop.service.d/override.conf")
+    for name, unit in LATE_NETWORK_UNITS.items():
+        app.write(f"/etc/systemd/system/{name}.service", unit)
+
+    def lookups():
+        return Counter((app.root / "root/lookups").read_text().splitlines())
+
+    def assert_no_lookup_is_lost():
+        before = lookups().total()
+        wait_until(lambda: lookups().total() > before + 20, "the application resolves names", WITHIN_S)
+        assert set(lookups()) == {"10.47.0.2"}, lookups()
+
+    app.write("/root/lookups", "")
+    app.run("systemctl enable --now shop && systemctl restart gossipd")
+    assert_no_lookup_is_lost()
+    for preparation in ("true", "systemctl start release && systemctl enable lease"):
+        app.run(preparation)
+        app.output("systemctl reboot")
+        wait_until(app.awaits_boot, "the machine shuts down", WITHIN_S)
+        app.boot()
+        assert_no_lookup_is_lost()
+    assert "ordering cycle" not in app.run("journalctl")
+
+
+def test_the_packages_manage_their_unit_for_systemd_resolved_but_not_a_copy(machine):
+    machine.run(f"{INSTALL_RESOLVED} && ! systemctl is-enabled gossipd-resolved")
+    machine.write("/etc/gossipd/dns.toml", '[dns]\nbind = "127.0.0.1:8601"\ndomain = "consul"\n')
+    copy_from_manual(machine, f"{OWN_UNIT}.d/override.conf")
+    machine.run(f"systemctl restart gossipd && {ENABLE_RESOLVED}")
+    started = invocation(machine, "gossipd-resolved")
+    machine.run(f"{INSTALL} --reinstall")
+    assert invocation(machine, "gossipd-resolved") == started
+
+    machine.run("dpkg --remove gossipd && ! ip link show gossipd")
+    machine.run(INSTALL)
+    assert resolve(machine, "lb.node.consul") == "127.0.0.1"
+    machine.run("dpkg --purge gossipd && ! ls /etc/systemd/system/*.wants/gossipd*")
+
+    machine.copy(ROOT / "systemd/gossipd-resolved.service", "/etc/systemd/system")
+    machine.run(ENABLE_RESOLVED)
+    started = invocation(machine, "gossipd-resolved")
+    machine.run(f"{INSTALL} && dpkg --purge gossipd && systemctl is-enabled gossipd-resolved")
+    assert invocation(machine, "gossipd-resolved") == started
 
 
 @pytest.mark.parametrize("edit", ["", "s/payload_size .*/payload_size 8192/"], ids=["complete", "truncated"])

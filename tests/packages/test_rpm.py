@@ -105,7 +105,7 @@ def cluster(packages: dict[str, list[Path]]) -> Iterator[Booted]:
             if "systemd" in packages:
                 rpm(machine, "--install", "systemd-of-fedora*")
             rpm(machine, "--install", f"*gossipd*-{gossipd.__version__}-*")
-            assert machine.output("systemctl is-enabled gossipd serf").split() == ["disabled", "disabled"]
+            assert machine.output("systemctl is-enabled gossipd gossipd-resolved serf").split() == ["disabled"] * 3
             assert machine.output("systemctl is-active gossipd serf").split() == ["inactive", "inactive"]
             machine.write("/etc/gossipd/cluster.toml", '[join]\nseeds = ["10.47.0.1", "10.47.0.2"]\n')
             machine.run("systemctl enable --now gossipd")
@@ -126,6 +126,7 @@ def test_an_upgrade_causes_no_event_and_removing_the_package_stops_the_service(c
     before = main_pid(web1)
     assert gossipd.__version__ in web1.run("gossipctl --version")
     web1.run("systemctl enable --now nginx gossipd-drain@nginx")
+    web1.run("systemctl enable gossipd-resolved")
     nginx, drain = (invocation(web1, unit) for unit in ("nginx", "gossipd-drain@nginx"))
     watch = Watch(web2, MEMBER_EVENTS)
     rpm(web1, "--upgrade", f"*gossipd*-{NEWER}-*")
@@ -133,7 +134,7 @@ def test_an_upgrade_causes_no_event_and_removing_the_package_stops_the_service(c
     wait_until_whole(cluster)
     assert watch.told() == []
     assert NEWER in web1.run("gossipctl --version") and NEWER in web1.run("gossipctl info")
-    assert web1.run("systemctl is-enabled gossipd").strip() == "enabled"
+    assert web1.run("systemctl is-enabled gossipd gossipd-resolved").split() == ["enabled", "enabled"]
     assert invocation(web1, "gossipd-drain@nginx") == drain
 
     rpm(web1, "--erase", "gossipd gossipd-serf python3-gossipd")
@@ -142,6 +143,12 @@ def test_an_upgrade_causes_no_event_and_removing_the_package_stops_the_service(c
     assert web1.output("pgrep -f bin/gossipd") == ""
     left = web1.run("find /etc /usr /run /var -xdev -name '*gossip*' -not -path '/run/systemd/*'").split()
     assert sorted(left) == ["/etc/gossipd", "/var/lib/gossipd"]
+
+    web2.run(
+        "cp /usr/lib/systemd/system/gossipd-resolved.service /etc/systemd/system && systemctl enable gossipd-resolved"
+    )
+    rpm(web2, "--erase", "gossipd gossipd-serf python3-gossipd")
+    web2.run("systemctl is-enabled gossipd-resolved")
 
 
 def test_an_upgrade_that_refuses_the_settings_leaves_the_old_daemon_running(cluster):
