@@ -109,9 +109,12 @@ def test_a_unit_is_started_neither_after_a_crash_nor_beside_a_conflicting_one(ma
     machine.run("systemctl revert app; gossipctl drain app --wait 0; systemctl kill -s KILL app")
     wait_for_a_poll(machine)
     assert machine.output("systemctl is-active app") == "failed\n"
+    machine.run("systemctl stop app; systemctl reset-failed app")
+    wait_for_a_poll(machine)
+    assert machine.output("systemctl is-active app") == "inactive\n"
     machine.run("systemd-run --unit rival -p Conflicts=app.service sleep 1000; systemctl restart app.socket")
     wait_for_a_poll(machine)
-    assert machine.output("systemctl is-active app rival").split() == ["failed", "active"]
+    assert machine.output("systemctl is-active app rival").split() == ["inactive", "active"]
     machine.run("systemctl start app; gossipctl undrain app")
 
 

@@ -158,4 +158,6 @@ def test_an_upgrade_that_refuses_the_settings_leaves_the_old_daemon_running(clus
     output = rpm(web1, "--upgrade", f"*gossipd*-{NEWER}-*")
     assert "own.toml:2: node.nmae: unknown setting" in output and "systemctl restart gossipd" in output
     assert main_pid(web1) == before
-    web1.run("gossipctl members")
+    web1.run("rm /etc/gossipd/own.toml && systemctl reload gossipd && gossipctl status | grep 'rejected the settings'")
+    rpm(web1, "--upgrade --oldpackage", f"*gossipd*-{gossipd.__version__}-*")
+    web1.run("gossipctl status --wait 30s")
