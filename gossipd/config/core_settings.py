@@ -259,7 +259,7 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
             "tombstone_timeout_s",
             _INTERVAL,
             "How long a member that left stays in the member list. The last one with a service stays until it is "
-            "forgotten.",
+            "forgotten, and one that is not back from a reboot for 3 days longer than reconnect_timeout.",
         ),
         "flap_timeout": _serf(
             "flap_timeout_s",

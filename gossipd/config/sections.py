@@ -298,6 +298,12 @@ class LeaveSection:
     on_interrupt: bool = _setting(Boolean(), True, "Leave the cluster on SIGINT.")
     on_terminate: bool = _setting(Boolean(), False, "Leave the cluster on SIGTERM.")
     timeout_s: float = _setting(Seconds(1.0), 10.0, "The time limit for leaving the cluster.")
+    reboot_timeout_s: float = _setting(
+        Seconds(1.0),
+        600.0,
+        "The time that a reboot of this machine may take. If it has not rejoined by then, the other members report a "
+        "trouble.",
+    )
 
 
 SECTIONS: dict[str, type] = {

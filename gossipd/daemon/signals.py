@@ -7,10 +7,13 @@ import signal
 from collections.abc import AsyncIterator
 
 from gossipd.config.schema import LeaveSection
+from gossipd.core.commands import Leave
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.settings.reload import Reloader
 from gossipd.daemon.settings.settings import Settings
+from gossipd.daemon.system.shutdown import stop_kind
 from gossipd.errors import CommandError
+from gossipd.model.stops import StopKind
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -36,8 +39,10 @@ def on_signal(engine: Engine, number: signal.Signals, leave: LeaveSection, retur
         log.warning("%s during shutdown: stopping at once", number.name)
         life.stop()
     elif signal_means_leave(number, leave):
-        log.info("%s: leaving the cluster%s", number.name, " until the next start" if returns else "")
-        leave_and_log(engine, returns)
+        kind = stop_kind() if returns else StopKind.NONE
+        until = " until the next start" if returns else ""
+        log.info("%s: leaving the cluster%s%s", number.name, until, f" stop={kind}" if kind else "")
+        leave_and_log(engine, Leave(returns, kind, leave.reboot_timeout_s if kind is StopKind.REBOOT else 0.0))
     else:
         log.info(
             "%s: stopping without leaving; other members will mark this node failed unless it returns soon", number.name
@@ -50,7 +55,7 @@ def signal_means_leave(number: int, leave: LeaveSection) -> bool:
     return leave.on_interrupt if number == signal.SIGINT else leave.on_terminate
 
 
-def leave_and_log(engine: Engine, returns: bool) -> None:
+def leave_and_log(engine: Engine, command: Leave) -> None:
     """Start a graceful leave and log its error, if any. If the leave cannot start, stop the daemon."""
 
     def done(result: object, error: str) -> None:
@@ -58,7 +63,7 @@ def leave_and_log(engine: Engine, returns: bool) -> None:
             log.error("leaving failed error=%r", error)
 
     try:
-        engine.leave(done, returns)
+        engine.leave(done, command)
     except CommandError as error:
         log.error("cannot leave error=%r", error.full)
         engine.life.stop()

@@ -35,10 +35,10 @@ KEEPS_FAILED_MEMBERS = "gossipctl: failed members stay in the file"
 
 
 class ListedMember(Protocol):
-    """The attributes of a member that this module reads. The daemon's and the client's member classes both have them.
+    """The attributes of a member that decide about its traffic. The daemon's and the client's records have them.
 
     `since` is the time of the last status change, or None from Serf's agent. `incarnation` is 0 for a member whose
-    departure the daemon did not see. Its `since` is then later than the departure.
+    departure the daemon did not see. Its `since` is then later than the departure. `stop` is a `StopKind`.
     """
 
     @property
@@ -51,6 +51,8 @@ class ListedMember(Protocol):
     def since(self) -> float | None: ...
     @property
     def incarnation(self) -> int | None: ...
+    @property
+    def stop(self) -> str | None: ...
 
 
 M = TypeVar("M", bound=ListedMember)

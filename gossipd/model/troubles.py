@@ -49,6 +49,7 @@ class TroubleCause(StrEnum):
     OWN_KEY = "own key"
     OWN_OVERLOAD = "own overload"
     PACKET_SIZE = "packet size"
+    REBOOT = "reboot"
     REJECTED = "rejected"
     RENAMED = "renamed"
     RESOURCES = "resources"
@@ -138,6 +139,7 @@ CAUSES: dict[str, CauseTraits] = {
     TroubleCause.PACKET_SIZE: CauseTraits(
         may_be_load=True, common_reason="small packets arrive, but large ones do not"
     ),
+    TroubleCause.REBOOT: CauseTraits(may_be_gone=True),
     TroubleCause.REJECTED: CauseTraits(cuts_off=True, prevents_joining=True),
     TroubleCause.RENAMED: CauseTraits(may_be_gone=True, common_reason="their addresses now belong to other members"),
     TroubleCause.RESOURCES: CauseTraits(is_local_fault=True),

@@ -27,6 +27,7 @@ pytestmark = pytest.mark.slow
 START = "new a b c; wait 25; "  # The service web is on a and b, and db is on c.
 WEB_ON_A = ["Trouble: a: web is down: connection refused", "All clear: web is up on a; it lasted *"]
 DB = ["Trouble: db is unavailable; c: *", "All clear: db is available; *"]
+HUNG = ["Trouble: a: has not returned from a reboot", "All clear: a is back; *"]
 GROWN = ["Trouble: web is unavailable; *", "All clear: web is available; *b*; still open: a: web is down: *"]
 
 # Everything is repaired at the end of each history.
@@ -56,7 +57,13 @@ INCIDENTS = {
     "cut c; wait 60; start c; service c; wait 300": [DB[0], "Trouble: db is unavailable; * refused; *", DB[1], DB[1]],
     "service a; wait 10; kill a; wait 8; start a; wait 40": ["Trouble: a: web is down: *", WEB_ON_A[1]],
     "new d e f g; wait 25; cut a b c d e f g; start a b; wait 150": ["Trouble: db is unavailable; c, d, *", DB[1]],
+    f"reboot a; wait {REBOOT_S + 99}; restart b; wait 99; restart c; wait 99": HUNG,
+    "reboot a; wait 99; skip 30; wait 99": HUNG,
+    "reboot a; wait 99; forget b a; wait 30": [HUNG[0], "All clear: a is no longer in the cluster; *"],
+    "stop_daemon c; wait 60": ["Trouble: db may be unavailable; c: db still gets traffic, but gossipd is stop*", DB[1]],
     # Planned work
+    "reboot a; wait 40; start a; wait 9; poweroff a; wait 900": [],
+    "stop_daemon a; wait 900": [],
     "drain a; wait 5; mail a; split a; wait 300; heal; wait 30": [],
     "drain a; wait 5; mail a; cut b c; wait 90": ["Trouble (late*): db, web may be unavailable; *", "All clear: *"],
     "stop a; drain c; wait 5; cut c; wait 60": DB,

@@ -9,13 +9,15 @@ from textwrap import dedent
 import pytest
 
 from gossipd.core.node import Node
-from gossipd.core.serf import queues, state_sync
+from gossipd.core.serf import messages, queues, state_sync
 from gossipd.core.serf.event_history import EventHistory
+from gossipd.core.serf.members.departures import Departures
 from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.serf.snapshot_format import SnapshotParser
 from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.services.catalog import CurrentCatalog
 from tests.sim.histories import checker
 from tests.sim.histories.checker import check_history
 from tests.sim.histories.fleet import Fleet
@@ -142,6 +144,31 @@ FAULTS = {
         "new a b d; wait 5; stop d; wait 5; week restarting",
         searching_again(),
         "5 state",
+    ),
+    "a stop of the daemon takes the only database out": (
+        "new a b c; wait 5; stop_daemon c",
+        [(Roster, "apply_stop", nothing)],
+        "3 last resort",
+    ),
+    "a boot takes the last resort out of DNS for a while": (
+        "new a c; wait 5; stop_daemon c; wait 5; reboot a; start a",
+        [(CurrentCatalog, "_unlisted_providers", lambda self: [])],
+        "3 last resort",
+    ),
+    "a restart hides a reboot that hangs": (
+        "new a b; wait 5; reboot b; wait 5; restart a",
+        [unsaved(stops={})],
+        "1 stops",
+    ),
+    "an earlier reboot hides a leave": (
+        "new a b d; wait 5; reboot d; wait 5; stop b; start d; wait 9; leave d; wait 9; start b",
+        [(messages, "_decode_stops", lambda encoded: {})],
+        "1 stops",
+    ),
+    "status hides a reboot that hangs": (
+        "new a b d; wait 5; reboot d; wait 5; skip 30; restart a",
+        [(Departures, "overdue_reboots", lambda *_: {})],
+        "4 status fails",
     ),
     "status hides a crash": ("new a b d; wait 5; kill d", [(Node, "troubles", lambda *_: [])], "4 status fails"),
 }

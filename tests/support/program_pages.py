@@ -61,6 +61,7 @@ A duration is either a number of seconds, or a string such as
 or
 .Ql 1h30m .
 The units are ns, us, ms, s, m and h.
+A number that looks like milliseconds still means seconds, but causes a warning.
 An address is a host name or an IP address with an optional port, written as
 host, host:port or [v6]:port.
 .Sh SETTINGS

@@ -204,7 +204,8 @@ class Outbox:
         services = services_of(self._survey, (name for one in groups for name in one.group.members))
         available = {name: serving for name in services if (serving := self._survey.serving(name))}
         quiet_s = max((seen.quiet_s for seen in sightings if seen.is_recurring), default=0.0)
-        return Report(state, alert, groups, endings, is_over, self._describe_others(rest), available, quiet_s)
+        others = self._describe_others(rest)
+        return Report(state, alert, groups, endings, is_over, others, available, quiet_s, self._survey.unchecked())
 
     def _describe_others(self, sightings: Sequence[Sighting]) -> list[Reported]:
         """Describe what else is open. Unlike an alert, this text is never stored, so it may mention a pause."""

@@ -26,9 +26,10 @@ from gossipd.core.alerts.subjects import (
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.table import ALIVE
 from gossipd.model.services.tags import ServiceState
+from gossipd.model.stops import StopKind
 from gossipd.model.troubles import TroubleCause, traits_of
 
-REBOOT_S = 600.0  # For this long, a member that has left may only be rebooting.
+REBOOT_S = 600.0  # For this long, a member that has left may be rebooting without having said so.
 
 
 class Outcome(Enum):
@@ -58,9 +59,9 @@ class Recovery:
         survey = self._survey
         self._now = now
         named = {name for alert in alerts for group in alert.groups for name in group.members}
-        statuses = {name: member.status for name in named if (member := survey.member(name))}
-        self._left &= named - statuses.keys()
-        self._left.update(name for name, status in statuses.items() if status == "left")
+        members = {name: member for name in named if (member := survey.member(name))}
+        self._left &= named - members.keys()
+        self._left.update(name for name, one in members.items() if one.status == "left" and one.stop != StopKind.REBOOT)
         self._unsettled = {
             seen.topic.member
             for seen in survey.sightings.unreported(now)
@@ -155,7 +156,7 @@ class Recovery:
             may_be_stranger = traits.prevents_joining and group.cause != TroubleCause.ISOLATED
             return Outcome.REMOVED if was_removed or may_be_stranger else None
         if member.status == "left":
-            return None if now < member.since + REBOOT_S else Outcome.REMOVED
+            return None if member.stop == StopKind.REBOOT or now < member.since + REBOOT_S else Outcome.REMOVED
         is_steady = now >= member.since + (SETTLE_S if traits.is_local_fault else QUIET_S)
         if not self._responds(name) or not is_steady or name in self._unsettled:
             return None

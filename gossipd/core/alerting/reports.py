@@ -50,6 +50,7 @@ class Report:
     others: Sequence[Reported] = ()  # What is wrong besides.
     available: Mapping[str, list[str]] = field(default_factory=dict)  # Where the members' services are still up.
     quiet_s: float = 0.0  # For a recurring trouble, how long the all-clear will wait.
+    unchecked: Sequence[str] = ()  # The services whose traffic goes to members whose daemons are stopped.
 
 
 class _Member(NamedTuple):

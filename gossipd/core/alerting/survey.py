@@ -13,7 +13,7 @@ from gossipd.core.alerts.sightings import Sightings
 from gossipd.core.alerts.subjects import FAILURE, REACHABILITY, Topic, subject, topics_of
 from gossipd.core.node import Node
 from gossipd.core.serf.tags import decode_services, decode_tags
-from gossipd.core.services.troubles import service_troubles
+from gossipd.core.services.troubles import has_left, service_troubles
 from gossipd.core.swim.isolation import RETURN_S
 from gossipd.core.swim.table import SUSPECT, Member
 from gossipd.model.services.catalog import Catalog, Instance
@@ -101,6 +101,11 @@ class Survey:
         """Return the members on which a service is known to be up."""
         names = [one.member.name for one in self.catalog().instances(service) if one.state is ServiceState.UP]
         return [name for name in names if name == self.node.name] if self.lost else names
+
+    def unchecked(self) -> list[str]:
+        """Return the services that may work, although the daemons of their instances are stopped."""
+        catalog = self.catalog()
+        return [name for name in catalog.names_not_all_up() if any(map(has_left, catalog.instances(name)))]
 
     def _follow_members(self) -> None:
         """Note which services of the members that have just joined have come up."""

@@ -1,7 +1,7 @@
 """The content of the zones service.DOMAIN and node.DOMAIN, for one version of the member list.
 
     web.service.DOMAIN, _web._tcp.service.DOMAIN, _web._udp.service.DOMAIN    A, AAAA and SRV of the used instances
-    web1.node.DOMAIN                                                          A or AAAA of a member that has not left
+    web1.node.DOMAIN                                                          A or AAAA of a member that may be running
     0a000001.addr.node.DOMAIN                                                 the same, if it has no name of its own
 
 Other names are refused, because the domain may be shared with other servers, as `internal` is. The exception is
@@ -40,9 +40,9 @@ from gossipd.core.dns.messages import (
     is_too_long,
     lowercase,
 )
-from gossipd.core.swim.table import Member, Status
-from gossipd.model.panic_threshold import without_left_or_displaced
-from gossipd.model.services.catalog import Catalog, Instance
+from gossipd.core.swim.table import Member
+from gossipd.model.panic_threshold import GONE, without_left_or_displaced
+from gossipd.model.services.catalog import Catalog, Instance, with_service_status
 from gossipd.model.services.tags import ServiceState
 from gossipd.text import to_bytes
 
@@ -160,7 +160,9 @@ class Zones:
         if self._hosts is None:
             hosts: dict[Name, list[Member]] = {}
             unnamed = []
-            for member in without_left_or_displaced(self._members, self._members):
+            kept = without_left_or_displaced(map(with_service_status, self._members), self._members)
+            by_name = {member.name: member for member in self._members}
+            for member in (by_name[one.name] for one in kept):
                 if labels := self._host_labels(member):
                     hosts.setdefault(labels, []).append(member)
                     for first in range(1, len(labels)):
@@ -170,7 +172,7 @@ class Zones:
             for members in hosts.values():
                 if len(members) > 1:
                     unnamed += members
-                    members[:] = [member for member in members if member.status is not Status.FAILED] or members
+                    members[:] = [member for member in members if member.status not in GONE] or members
             for member in unnamed:
                 hosts[_address_labels(member)] = [member]
                 hosts.setdefault((_ADDRESS,), [])

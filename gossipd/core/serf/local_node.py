@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import count
+from math import ceil
 
 from gossipd.core.commands import ForceLeave, Join, Leave, SetTags
 from gossipd.core.effects import WARNING, Effect, Notice, Reply
@@ -25,6 +26,7 @@ from gossipd.core.swim.push_pull import JoinDone
 from gossipd.errors import CommandError
 from gossipd.model.forget_errors import still_alive_error
 from gossipd.model.services.tags import published_tags, with_states_from
+from gossipd.model.stops import NO_STOP, Stop
 
 JOIN_DELAY_S = 0.25
 """The delay before a join intent is broadcast. It is not urgent, as the membership layer announces the new member."""
@@ -156,7 +158,8 @@ class LocalNode:
         self._roster.leaving = True
         self._leave_command_id = id
         has_recipients = self._roster.anyone_else_alive()
-        message = self._apply_leave_intent(self._memberlist.config.name, now, out, returns=command.returns)
+        stop = Stop(kind=command.kind, timeout_s=ceil(command.reboot_timeout_s))
+        message = self._apply_leave_intent(self._memberlist.config.name, now, out, returns=command.returns, stop=stop)
         if has_recipients:
             self._queues.send(self._clock, message, now, self._wait_during_leave(self._send_leave_message, now))
         else:
@@ -212,10 +215,18 @@ class LocalNode:
         self._queues.send(self._clock, self._apply_leave_intent(name, now, out, prune=prune), now)
 
     def _apply_leave_intent(
-        self, name: str, now: float, out: list[Effect], *, prune: bool = False, returns: bool = False
+        self,
+        name: str,
+        now: float,
+        out: list[Effect],
+        *,
+        prune: bool = False,
+        returns: bool = False,
+        stop: Stop = NO_STOP,
     ) -> bytes:
         """Create a leave intent with the next Lamport time, apply it to this node's roster, and return it encoded."""
-        intent = LeaveIntent(self._clock.increment(), name, prune, returns)
+        intent = LeaveIntent(self._clock.increment(), name, prune, returns, stop)
+        self._roster.apply_stop(name, stop._replace(ltime=intent.ltime))
         self._roster.apply_leave_intent(name, intent.ltime, now, out, prune=prune)
         return encode_leave(intent)
 

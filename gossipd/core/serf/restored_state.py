@@ -9,6 +9,7 @@ from gossipd.core.serf.event_history import EventHistory
 from gossipd.core.serf.lamport import ADOPTED_MAX
 from gossipd.core.serf.members.departures import Departure, Prune, Stage
 from gossipd.model.silences import Silence
+from gossipd.model.stops import NO_STOP, Stop
 
 WARNINGS_MAX = 10  # The number of warnings that are kept for the log. Further ones are only counted.
 
@@ -46,6 +47,7 @@ class RestoredState:
     pruned: dict[str, Prune] = field(default_factory=dict)
     key_fingerprint: str = ""  # The key with which the node encrypted, if it had one and recorded it.
     silences: dict[str, Silence] = field(default_factory=dict)  # By ID.
+    stops: dict[str, Stop] = field(default_factory=dict)
 
     def with_plausible_clocks(self) -> RestoredState:
         """Return a shallow copy in which each clock that no cluster can have reached is reset to 0."""
@@ -60,6 +62,7 @@ class RestoredState:
             query_clock=query_clock,
             events=events,
             status_ltimes={name: min(ltime, clock) for name, ltime in self.status_ltimes.items()},
+            stops={name: stop._replace(ltime=min(stop.ltime, clock)) for name, stop in self.stops.items()},
             pruned={name: replace(prune, ltime=min(prune.ltime, clock)) for name, prune in self.pruned.items()},
         )
 
@@ -85,6 +88,7 @@ class RestoredState:
         self.times = {}
         self.events = None
         self.status_ltimes = {}
+        self.stops = {}
         self.pruned = {}
         self.silences = {}
         self.clock = self.event_clock = self.query_clock = 0
@@ -121,6 +125,7 @@ class RestoredState:
                     min(time.since, now),
                     incarnation=time.incarnation,
                     ltime=self.status_ltimes.get(name, 0),
+                    last_stop=self.stops.get(name, NO_STOP),
                 )
             )
         return entries

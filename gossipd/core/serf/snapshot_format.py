@@ -21,6 +21,7 @@ gossipd adds these lines, which Serf skips as comments:
                                 time but no metadata has been reaped, and is missing.
     # stopped: NAME HEX         The metadata of a member that stopped for a while.
     # status: NAME N            The Lamport time of the last intent about a member.
+    # stop: NAME N,KIND,N       The Lamport time and the kind of a member's leave, and its timeout in seconds.
     # pruned: HEX TIME N        The name of a forgotten member, and when that was in Unix seconds and in Lamport time.
     # cluster: NAME             The value of `network.cluster` from here on. If it replaces another name, the lines
                                 above do not count. Adding or removing a name changes nothing else, so that a running
@@ -48,6 +49,7 @@ from gossipd.core.serf.restored_state import DepartureTime, RestoredState
 from gossipd.core.serf.silences.codec import RECORDS_MAX, decode_silence, encode_silence
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import WireError
+from gossipd.model.stops import Stop
 from gossipd.text import to_bytes, to_text
 
 LTIME_BITS = 64  # Larger Lamport times are invalid.
@@ -72,6 +74,7 @@ _STOPPED = b"# stopped: "
 _CLUSTER = b"# cluster: "
 _INVITED = b"# invited"
 _STATUS = b"# status: "
+_STOP = b"# stop: "
 _PRUNED = b"# pruned: "
 _EVENTS = b"# events: "
 _EVENT = b"# event: "
@@ -84,6 +87,7 @@ _TIME = rb"(-?\d{1,12}\.\d{3})"
 _LTIME = rb"(\d{1,19})"
 _LIMIT = rb"(-inf|-?\d{1,12}\.\d{3})"
 _STATUS_LINE = re.compile(_STATUS + b"(.*) " + _LTIME)
+_STOP_LINE = re.compile(_STOP + rb"(.*) (\S+)")
 _PRUNED_LINE = re.compile(_PRUNED + b"((?:[0-9a-f]{2}){1,%d}) %b %b" % (NAME_MAX, _TIME, _LTIME))
 _EVENTS_LINE = re.compile(_EVENTS + b" ".join((_LIMIT, _LTIME, _LIMIT, _LTIME)))
 _EVENT_LINE = re.compile(_EVENT + _LTIME + rb" ([0-9a-f]{16})")
@@ -202,6 +206,8 @@ class SnapshotParser:
             self._apply_leave()
         elif (fields := _STATUS_LINE.fullmatch(line)) and self._is_listed(fields[1]):
             restored.status_ltimes[to_text(fields[1])] = int(fields[2])
+        elif (fields := _STOP_LINE.fullmatch(line)) and self._is_listed(fields[1]):
+            restored.stops[to_text(fields[1])] = Stop.decode(fields[2])
         elif (fields := _PRUNED_LINE.fullmatch(line)) and len(restored.pruned) < PRUNED_MAX:
             name = bytes.fromhex(fields[1].decode())
             restored.pruned[to_text(name)] = Prune(int(fields[3]), float(fields[2]) - self._wall_offset_s)
@@ -273,6 +279,7 @@ class SnapshotParser:
         self._left.pop(name, None)
         self._times.pop(name, None)
         self._restored.status_ltimes.pop(to_text(name), None)
+        self._restored.stops.pop(to_text(name), None)
         self._restored.pruned.pop(to_text(name), None)
 
     def _is_listed(self, name: bytes) -> bool:
@@ -342,6 +349,7 @@ def serialize(state: RestoredState, wall_offset_s: float, *, has_left: bool) -> 
     for name, time in state.times.items():
         lines.append(_SINCE + to_bytes(f"{name} {time.since + wall_offset_s:.3f} {time.incarnation}"))
     lines += [_STATUS + to_bytes(f"{name} {ltime}") for name, ltime in state.status_ltimes.items()]
+    lines += [_STOP + to_bytes(name) + b" " + stop.encode() for name, stop in state.stops.items()]
     for name, prune in state.pruned.items():
         lines.append(_PRUNED + to_bytes(f"{to_bytes(name).hex()} {prune.received + wall_offset_s:.3f} {prune.ltime}"))
     for silence in state.silences.values():

@@ -87,6 +87,7 @@ class StateSync:
                 pruned={name: prune.ltime for name, prune in roster.pruned.items()},
                 prune_ages_s={name: math.ceil(now - prune.received) for name, prune in roster.pruned.items()},
                 silences=self._silences.encode(now),
+                stops={name: one.last_stop for name, one in roster.departures.left.items() if one.last_stop.ltime},
             )
         )
 
@@ -136,6 +137,9 @@ class StateSync:
         left = dict.fromkeys(state.left)
         if state.failed is None:
             self._missed_prunes.on_peer_list(state.status_ltimes, left, now)
+        for name, stop in state.stops.items():
+            if clock.accepts_direct(stop.ltime):
+                roster.apply_stop(name, stop)
         for name in left:
             # As in Serf, the intent has one more than the listed time. See `_listed_ltime`.
             ltime = state.status_ltimes.get(name, 0) + 1

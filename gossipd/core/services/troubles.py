@@ -20,6 +20,7 @@ _BY_IMPORTANCE = (TroubleCause.OUTAGE, TroubleCause.SERVICE, TroubleCause.DRAINE
 _STATES_OF_OUTAGES = (ServiceState.DOWN, ServiceState.FAILED, ServiceState.DRAINED)
 """An outage names the instances in the first of these states that occurs."""
 _NONE_UP = Reason("; no instance is up")
+_NONE_KNOWN_UP = Reason("; no instance is known to be up")
 _SUMMARIES = {
     TroubleCause.OUTAGE: "further services have no instance that is up",
     TroubleCause.SERVICE: "further instances are down",
@@ -77,13 +78,13 @@ def _groups(instances: list[Instance[Member]], separate_name: str | None, sees_c
     causes = {ServiceState.DOWN: TroubleCause.SERVICE, ServiceState.DRAINED: TroubleCause.DRAINED}
     if sees_cluster and ServiceState.UP not in states:
         causes[min(states, key=_STATES_OF_OUTAGES.index)] = TroubleCause.OUTAGE
-    groups: dict[tuple[ServiceState, str, bool], _Group] = {}
+    groups: dict[tuple[ServiceState, str, bool, bool], _Group] = {}
     for instance in instances:
         is_drained_and_gone = instance.state is ServiceState.DRAINED and instance.member.status == "failed"
         cause = causes.get(instance.state)
         if cause is TroubleCause.OUTAGE or (cause and not is_drained_and_gone):
             is_separate = instance.state is ServiceState.DOWN and instance.member.name == separate_name
-            key = instance.state, instance.reason, is_separate
+            key = instance.state, instance.reason, is_separate, has_left(instance)
             groups.setdefault(key, _Group(cause, [])).instances.append(instance)
     yield from groups.values()
 
@@ -96,8 +97,9 @@ def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanatio
     reason, advice = _describe(first, is_here, explanations)
     public, _ = _describe(first, is_here, {})
     if group.cause is TroubleCause.OUTAGE:
-        reason += _NONE_UP
-        public += _NONE_UP
+        ending = _NONE_KNOWN_UP if has_left(first) and first.used else _NONE_UP
+        reason += ending
+        public += ending
     return Trouble(
         group.cause,
         members,
@@ -118,7 +120,7 @@ def _is_planned(cause: TroubleCause, instances: list[Instance[Member]]) -> bool:
 
 
 def has_left(instance: Instance[Member]) -> bool:
-    return instance.member.status in ("leaving", "left")
+    return instance.state is ServiceState.FAILED and instance.member.status in ("leaving", "left")
 
 
 def _describe(
@@ -130,7 +132,11 @@ def _describe(
     if has_left(instance):
         name = shell_word(instance.member.name)
         reason = Reason(f"{service} is down: its member has left", f"{service} is down: these members have left")
-        return reason, advise(f"start {name} again; if it is gone for good, run:", command(f"gossipctl forget {name}"))
+        remedy = f"start {name} again"
+        if instance.used:
+            reason = Reason(f"{service} still gets traffic, but gossipd is stopped")
+            remedy = f"start gossipd on {name}"
+        return reason, advise(f"{remedy}; if it is gone for good, run:", command(f"gossipctl forget {name}"))
     if instance.state is ServiceState.DRAINED and instance.member.status == "alive":
         which = "" if decode_tags(instance.member.meta).get(DRAIN_ALL) == YES else f" {service}"
         return Reason(f"{service} is drained"), advise(run_there, command(f"gossipctl undrain{which}"))

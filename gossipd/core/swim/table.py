@@ -11,6 +11,7 @@ from random import Random
 
 from gossipd.core.addresses import Address, plain_ip, unpack_ip
 from gossipd.core.swim.causes import Cause
+from gossipd.model.stops import NO_STOP, StopKind
 
 ADDRESS_CACHE = 16384
 """The number of results that `address_of` caches."""
@@ -85,6 +86,7 @@ class Member:
         "round",
         "status",
         "ltime",
+        "last_stop",
         "since",
         "returned",
         "last_event",
@@ -112,6 +114,7 @@ class Member:
         # The remaining attributes belong to the Serf layer.
         self.status = Status.NONE
         self.ltime = 0  # The Lamport time of the last intent that was applied.
+        self.last_stop = NO_STOP  # It means nothing unless the member is leaving or has left.
         self.since = now  # The time of the last change of `status`.
         self.returned = -math.inf  # The time at which the member last came back after leaving or failing.
         self.last_event = ""  # The kind of the last event that was delivered about this member.
@@ -155,6 +158,12 @@ class Member:
         """Change the member's status in the Serf layer, and record the time of the change."""
         self.status = status
         self.since = now
+
+    @property
+    def stop(self) -> str:
+        """The `StopKind` of a member that is leaving or has left, and otherwise NONE."""
+        kind = self.last_stop.kind
+        return kind if kind and self.status in (Status.LEAVING, Status.LEFT) else StopKind.NONE
 
     @property
     def announced_stop(self) -> bool:

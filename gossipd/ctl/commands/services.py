@@ -95,10 +95,12 @@ def _format_table(instances: list[ServiceInstance], members: list[Member], argum
         if is_taller_than_screen(len(instances)):
             footer = _count_instances(instances, size[0])
             instances.sort(key=lambda one: STATES.index(one.state))
-    rows = [
-        [one.name, printable(one.member), one.address, one.state, printable(describe_reason(one.reason or ""))]
-        for one in instances
-    ]
+    stopped = {member.name for member in members if member.status == "left"}
+
+    def reason(one: ServiceInstance) -> str:
+        return "gossipd is stopped" if one.member in stopped else printable(describe_reason(one.reason or ""))
+
+    rows = [[one.name, printable(one.member), one.address, one.state, reason(one)] for one in instances]
     heading = ["SERVICE", "MEMBER", "ADDRESS", "STATE", "REASON"]
     roles = [KEEP, NAMES, WHOLE, KEEP, REASON]
     names = [printable(member.name) for member in members]

@@ -91,7 +91,7 @@ class CurrentZones:
         self._version = self._catalog.version
         return Zones(
             self._settings.domain,
-            node.members() if has_address else [],
+            [*node.members(), *self._catalog.unlisted] if has_address else [],
             catalog,
             own_name=node.name,
             addresses_max=self._settings.addresses_max,

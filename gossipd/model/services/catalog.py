@@ -7,20 +7,64 @@ The instances that are *used* go into DNS answers and generated files. The rules
   threshold counts the members that have the service and have not drained it.
 * Of the rest, those that announced themselves as up are used. If no live member does, all are used: a wrong check or a
   dependency that all instances share is then more likely than their failure, and must not empty the list.
+* A member whose daemon alone has stopped is the last resort. While no live member is up, its instance is used if it
+  would be after a crash of that daemon. Otherwise the instance is not even listed.
 
 The functions accept the daemon's member records as well as those of the clients.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Hashable, Iterable, Mapping, Sequence
 from functools import cached_property
-from typing import Generic
+from typing import Generic, NamedTuple
 
-from gossipd.model.panic_threshold import GONE, Failure, M, serving_members
+from gossipd.model.panic_threshold import GONE, Failure, ListedMember, M, serving_members
 from gossipd.model.services.tags import Announcement, ServiceState, announcements
+from gossipd.model.stops import StopKind
 
 _LISTED = ("alive", "failed")  # Only members with these statuses have instances.
+_AS_IF_CRASHED = {"leaving": "alive", "left": "failed"}
+
+
+def service_status(member: ListedMember) -> str:
+    """Return the status that counts for a member's services, to which a stop of the daemon is the same as its crash."""
+    status = member.status
+    return _AS_IF_CRASHED[status] if status in _AS_IF_CRASHED and member.stop == StopKind.DAEMON else status
+
+
+class _Provider(NamedTuple):
+    """A member with its `service_status`."""
+
+    name: str
+    address: Hashable
+    status: str
+    since: float | None
+    incarnation: int | None
+    stop: None = None
+
+
+def with_service_status(member: ListedMember) -> ListedMember:
+    """Return the member or, if its `service_status` differs, a record with that status for the panic threshold."""
+    status = service_status(member)
+    if status == member.status:
+        return member
+    return _Provider(member.name, member.address, status, member.since, member.incarnation)
+
+
+def serving_providers(
+    members: Sequence[M], everyone: Sequence[M], before: Mapping[str, Failure], now: float, in_file: Container[str]
+) -> tuple[list[M], dict[str, Failure]]:
+    """Do the same as `serving_members` for the members with one service."""
+    serving, after = serving_members(members, everyone, before, now, in_file)
+    stopped = {member.name for member in members if member.status == "left" and member.stop == StopKind.DAEMON}
+    if not stopped:
+        return serving, after
+    # This is a separate pass, because a stop is no sign of a fault in the network, and must keep no failed member.
+    kept, failures = serving_members([*map(with_service_status, members)], everyone, before, now, in_file)
+    names = {member.name for member in serving} | stopped.intersection(member.name for member in kept)
+    after |= {name: failure for name, failure in failures.items() if name in stopped}
+    return [member for member in members if member.name in names], after
 
 
 class Instance(Generic[M]):
@@ -32,7 +76,8 @@ class Instance(Generic[M]):
         self.member = member
         self.used = used
         self.service, self.port, self.state, self.reason = announcement
-        if member.status not in _LISTED or (member.status == "failed" and self.state is not ServiceState.DRAINED):
+        status = service_status(member)
+        if status not in _LISTED or (status == "failed" and self.state is not ServiceState.DRAINED):
             self.state = ServiceState.FAILED
             self.reason = ""
 
@@ -49,13 +94,14 @@ def undrained(providers: Iterable[tuple[M, Announcement]]) -> list[M]:
 def instances_of(providers: Sequence[tuple[M, Announcement]], serving: Iterable[M]) -> list[Instance[M]]:
     """Return the instances of one service, sorted by member.
 
-    `providers` has each member with the service, whatever its status, and `serving` those that `serving_members` keeps.
+    `providers` has each member with the service, whatever its status, and `serving` is from `serving_providers`.
     """
-    names = {member.name for member in serving}
-    listed = sorted((pair for pair in providers if pair[0].status in _LISTED), key=lambda pair: pair[0].name)
-    is_any_up = any(member.status == "alive" and said.state is ServiceState.UP for member, said in listed)
+    listed = sorted((pair for pair in providers if service_status(pair[0]) in _LISTED), key=lambda pair: pair[0].name)
+    is_any_up = any(service_status(member) == "alive" and said.state is ServiceState.UP for member, said in listed)
+    names = {member.name for member in serving if member.status != "left" or not is_any_up}
     usable = (ServiceState.UP,) if is_any_up else (ServiceState.UP, ServiceState.DOWN)
-    return [Instance(member, said, member.name in names and said.state in usable) for member, said in listed]
+    instances = (Instance(member, said, member.name in names and said.state in usable) for member, said in listed)
+    return [instance for instance in instances if instance.used or instance.member.status in _LISTED]
 
 
 class Catalog(Generic[M]):
@@ -105,8 +151,7 @@ class Catalog(Generic[M]):
 
     def names(self) -> list[str]:
         """Return the names of the services that have instances, sorted."""
-        providers = self._providers.items()
-        return sorted(name for name, (members, _) in providers if any(one.status in _LISTED for one in members))
+        return sorted(filter(self.instances, self._providers))
 
     def names_not_all_up(self) -> list[str]:
         """Return the services that some member announces but does not serve, sorted. This computes no instances."""
@@ -149,11 +194,11 @@ class Catalog(Generic[M]):
 
         Members that failed while the daemon was down count as listed, which keeps them while no other one is alive.
         """
-        failed = [member for member in members if member.status == "failed"]
+        failed = [member for member in members if service_status(member) == "failed"]
         before = self._history.pop(service, {})
         if not failed:
             return members
         successors = [self._live_by_address[one.address] for one in failed if one.address in self._live_by_address]
         from_snapshot = {member.name for member in failed if member.incarnation == 0}
-        serving, self._history[service] = serving_members(members, successors, before, self._now, from_snapshot)
+        serving, self._history[service] = serving_providers(members, successors, before, self._now, from_snapshot)
         return serving

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from math import inf
 
-from tests.sim.histories.model import SERVICES, Machine
+from tests.sim.histories.model import REBOOT_TIMEOUT_S, SERVICES, Machine
 from tests.sim.histories.promises import SPREAD_S, Promises
 
 AFTER_S = 30.0
@@ -130,7 +130,7 @@ class AlertPromises(Promises):
         self._note_healthy()
         wrong = {}
         for one in model.machines.values():
-            if one.status == "failed" and not one.is_drained:
+            if (one.status == "failed" or one.stop == "reboot") and not one.is_drained:
                 wrong["member", one.name] = [one]
             elif one.is_up and not one.serves and not one.is_drained:
                 wrong["instance", one.name] = [one]
@@ -152,6 +152,8 @@ class AlertPromises(Promises):
         joined_at = max([*self._links.values(), *self._model.faults], default=now)
         is_starting = fact[0] == "instance" and now < joined_at + NOTICE_S
         due_at = now + DUE_S + (STARTUP_S if is_starting else 0)
+        if fact[0] == "member" and machines[0].stop == "reboot":
+            due_at += REBOOT_TIMEOUT_S
         return Episode(fact, now, set(observers), due_at)
 
     def _follow(self, episode, machines):
@@ -211,7 +213,7 @@ class AlertPromises(Promises):
 
     def count_step(self, step):
         if step.split()[0] not in ("wait", "mail", "calm", "heal", "restart"):
-            self._changes += 2 if "flap" in step else 1
+            self._changes += 2 if step.split()[0] in ("flap", "reboot") else 1  # An outage may precede the timeout.
 
     def _check_number(self):
         """Check that no step causes more than one alert in each part of the cluster, and that none is repeated."""

@@ -14,7 +14,7 @@ from gossipd.core.addresses import pack_ip
 from gossipd.core.commands import ForgetMany, SendEvent, SetTags, StartQuery
 from gossipd.core.events import MemberEvent, UserEvent
 from gossipd.errors import CommandError
-from tests.sim.histories.model import SERVICES, Forgetting, Machine, Message, Model
+from tests.sim.histories.model import REBOOT_TIMEOUT_S, SERVICES, Forgetting, Machine, Message, Model
 from tests.sim.histories.process import Process
 from tests.sim.histories.promises import CALM_S, SAVE_S, SLOW_CALM_S, SPREAD_S, Promises, service_tag
 from tests.sim.world import PORT, RUNNING, World
@@ -105,7 +105,7 @@ class Fleet:
 
     def _boot(self, machine: Machine, files: dict) -> None:
         world, name = self._world, machine.name
-        machine.status, machine.found_at, machine.witnesses = "alive", inf, set()
+        machine.status, machine.found_at, machine.witnesses, machine.stop = "alive", inf, set(), ""
         self._model.machines[name] = machine
         self._model.forgotten.pop(name, None)
         self._processes.pop(name, None)
@@ -131,14 +131,25 @@ class Fleet:
 
     # Departures
 
-    def stop(self, *names: str, returns: bool = True) -> None:
-        """Send SIGINT, as a shutdown of the machine does."""
+    def stop(self, *names: str, returns: bool = True, kind: str = "") -> None:
+        """Send SIGINT. Without a `kind`, the daemon does not know why, as in a container."""
         for machine in self._up(*names):
             machine.witnesses = self.promises.audience(machine, must_stay=False)
             machine.has_retired = not returns
             self._model.ever_left.add(machine.name)
             self._end(machine, "left", is_saved=True)
-            self._world.leave(machine.name, returns)
+            machine.stop = kind
+            self._world.leave(machine.name, returns, kind=kind, reboot_timeout_s=REBOOT_TIMEOUT_S)
+
+    def stop_daemon(self, *names: str) -> None:
+        self.stop(*names, kind="daemon")
+
+    def reboot(self, *names: str) -> None:
+        """Begin a reboot, which hangs until `start`."""
+        self.stop(*names, kind="reboot")
+
+    def poweroff(self, *names: str) -> None:
+        self.stop(*names, kind="poweroff")
 
     def leave(self, name: str) -> None:
         self._model.retired_at |= {machine.name: self._world.now for machine in self._up(name)}
@@ -158,6 +169,7 @@ class Fleet:
     def _end(self, machine: Machine, status: str, is_saved: bool) -> None:
         now = self._world.now
         machine.status = status
+        machine.ended_at = now
         self._model.faults.append(now)
         for message in self._model.messages.values():
             wait_just_ended = max(message.sent_at, now - SAVE_S) <= machine.found_at <= now
@@ -176,6 +188,7 @@ class Fleet:
         if not self._up(name) or target not in model.machines or model.machines[target].status == "alive":
             return
         knowing = {one for one in model.running() if self._processes[one.name].node.member(target)}
+        model.forgotten_at[target] = world.now
         id = world.command(name, ForgetMany([target]))
         for _ in range(60):
             self.wait(SAVE_S)
@@ -194,6 +207,7 @@ class Fleet:
         for machine in self._up(name) + self._down(name):
             if not machine.is_up:
                 self._await_exit(name)
+                machine.changed_at = self._world.now
             machine.ip = self._new_ip()
             self._model.ever_left.add(name)
             self._world.readdress(name, machine.ip)

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from math import inf
 
 SERVICES = ("web", "db")
+REBOOT_TIMEOUT_S = 45.0
 
 
 @dataclass(eq=False)
@@ -20,6 +21,8 @@ class Machine:
     is_healthy: bool = True
     changed_at: float = -inf  # When its tags or its service last changed.
     status: str = "alive"  # Or "failed" or "left".
+    stop: str = ""  # While it has left, this may be "daemon", "reboot" or "poweroff".
+    ended_at: float = -inf
     has_retired: bool = False  # It has left for good.
     is_paused: bool = False
     found_at: float = inf  # When its current process first listed another member.

@@ -110,6 +110,7 @@ class Promises:
     def check_continuously(self) -> None:
         self.update_links()
         self._check_instances({pair: self._world.now - max(at, pair[1].changed_at) for pair, at in self._links.items()})
+        self._check_last_resort()
 
     def check_after_calm(self) -> None:
         running = self._model.running()
@@ -141,7 +142,8 @@ class Promises:
         """Return True if members disagree about a departure that others do not list, and thus cannot pass on."""
         hosts = [self._world.hosts[one.name] for one in self._model.running()]
         for machine in self._model.departed():
-            if {str(status_at(host, machine.name)) for host in hosts} >= {"", "left", "failed"}:
+            views = {(str(status_at(host, machine.name)), self._stop_at(host.name, machine)) for host in hosts}
+            if ("", "") in views and len(views) > 2:
                 self._excuse("1 departures", "few members list it")
                 return True
         return False
@@ -154,6 +156,15 @@ class Promises:
         seen = str(status_at(self._world.hosts[observer.name], machine.name))
         text = f"{observer.name} lists {machine.name} as {seen!r}, not as one of {list(allowed)}"
         self._expect("1 departures", seen in allowed, text)
+        if seen == "left" and "failed" not in allowed and machine.name not in self._model.displaced:
+            kind = self._stop_at(observer.name, machine)
+            # An attempt to forget a member is a forced leave.
+            if self._model.forgotten_at.get(machine.name, -inf) < machine.ended_at:
+                self._expect("1 stops", kind == machine.stop, f"{observer.name} has {kind!r} for {machine.name}")
+
+    def _stop_at(self, observer: str, machine: Machine) -> str:
+        member = self._processes[observer].node.member(machine.name)
+        return member.stop if member else ""
 
     def _allowed_statuses(self, observer: Machine, machine: Machine) -> dict[str, str]:
         """Return each status that a departed machine may have, with its exception. The status "" means unlisted."""
@@ -253,12 +264,27 @@ class Promises:
                     text = "" if is_right else f"{observer.name} {'lacks' if machine.serves else 'has'} {machine.name}"
                     self._expect(promise, is_right, text)
 
+    def _check_last_resort(self) -> None:
+        """Check that the only database stays in use without a gap after its daemon has stopped, if not drained."""
+        model, now = self._model, self._world.now
+        db = model.machines.get("c")
+        if not db or db.stop != "daemon" or db.ended_at < max(db.changed_at + CALM_S, self._lossy_at):
+            return
+        if db.name in {*model.displaced, *model.forgotten_at} or model.unmet.get(db.name):
+            return
+        for observer in sorted(db.witnesses.intersection(model.running()), key=lambda one: one.name):
+            process = self._processes[observer.name]
+            is_used = db.ip in process.in_dns("db"), db.ip in process.in_file("db")
+            text = f"{now - db.ended_at:.1f} s after the stop, {observer.name} has c in DNS and its file: {is_used}"
+            self._expect("3 last resort", set(is_used) == {not db.is_drained}, text)
+
     def _check_removals(self, observer: Machine) -> None:
-        """Check that no member that has left gets traffic, nor an unhealthy one while another can serve."""
+        """Check that no member that has left gets traffic, nor a last resort while another can serve."""
         model, process = self._model, self._processes[observer.name]
         served = {one.service for one in model.running() if one.serves}
         unwanted = [one for one in model.running() if not one.is_healthy and one.service in served]
-        unwanted += [one for one in model.departed() if status_at(self._world.hosts[observer.name], one.name) == "left"]
+        left = [one for one in model.departed() if status_at(self._world.hosts[observer.name], one.name) == "left"]
+        unwanted += [one for one in left if one.service in served or self._stop_at(observer.name, one) != "daemon"]
         for machine in unwanted:
             # A reused address may be listed for its other owner.
             if all(model.machines[name].ip != machine.ip for name in model.displaced):
@@ -274,6 +300,8 @@ class Promises:
         listed = {one: status_at(host, one.name) for one in model.departed() if status_at(host, one.name)}
         reasons = [f"{one.name} has failed" for one, status in listed.items() if status == "failed"]
         reasons += [f"{one.name} is unhealthy" for one in running if not one.is_healthy and not one.is_drained]
+        rebooting = [one for one in listed if self._stop_at(observer.name, one) == "reboot"]
+        reasons += [f"{one.name} is not back from its reboot" for one in rebooting]
         outages = []
         for service in SERVICES:
             providers = [one for one in (*running, *listed) if one.service == service]

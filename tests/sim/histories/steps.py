@@ -10,6 +10,7 @@ STEPS_MAX = 24
 WAITS_S = (0, 0.01, 0.3, 1, 3, 5, 5, 5, 8, 12, 15, 35, 70)
 SKIPS_H = (1, 20, 25, 100)  # These lie on both sides of the timeouts for departed members.
 ENDINGS = ("stop", "kill", "cut", "leave")
+STOPS = ("stop", "stop_daemon", "reboot", "poweroff")
 
 # The weights of the steps for a machine that runs, for one that does not, and for the whole fleet.
 WHILE_UP = {
@@ -77,4 +78,4 @@ def draw_history(seed: int) -> list[str]:
     steps += [f"start {name}" for name in down if rng.random() < 0.5]
     if rng.random() < 0.2:
         steps += ["calm", rng.choice(("week", "week restarting"))]
-    return [step for step in steps if step != "wait 0"]
+    return [step.replace("stop", rng.choice(STOPS)) for step in steps if step != "wait 0"]

@@ -19,7 +19,7 @@ SETTING_NAMES = """
     encryption.key encryption.keyring_file encryption.label encryption.verify_incoming encryption.verify_outgoing
     snapshot.path snapshot.rejoin_after_leave snapshot.flush_interval snapshot.recovery_interval
     log.level log.format
-    leave.on_interrupt leave.on_terminate leave.timeout
+    leave.on_interrupt leave.on_terminate leave.timeout leave.reboot_timeout
     swim.probe_interval swim.probe_timeout swim.tcp_timeout swim.tcp_pings swim.indirect_checks swim.awareness_max
     swim.suspicion_mult swim.suspicion_max_timeout_mult swim.retransmit_mult swim.gossip_interval swim.gossip_nodes
     swim.gossip_to_the_dead swim.push_pull_interval swim.dead_node_reclaim swim.eager swim.eager_delays

@@ -80,6 +80,32 @@ def test_a_leave_by_signal_is_permanent_only_for_serf_agent(returns):
     assert commands == [Leave(returns)]
 
 
+OWN_JOB = "412 gossipd.service    stop  running\n"
+SHUTDOWN = OWN_JOB + "371 shutdown.target    start waiting\n"
+
+
+@pytest.mark.parametrize(
+    ("jobs", "kind"),
+    [
+        (OWN_JOB, "daemon"),
+        (OWN_JOB + "7 shutdown.target stop waiting\n8 no-reboot.target start waiting\n", "daemon"),
+        (OWN_JOB + "9 gossipd-reboot.service start running\n", "reboot"),
+        *((f"{SHUTDOWN}368 {name}.target start waiting\n", "reboot") for name in ("reboot", "kexec", "soft-reboot")),
+        *((f"{SHUTDOWN}368 {name}.target start waiting\n", "poweroff") for name in ("poweroff", "halt", "exit")),
+        ("", ""),
+        (None, ""),
+    ],
+)
+def test_the_jobs_of_systemd_decide_the_kind_of_a_stop(tmp_path, monkeypatch, jobs, kind):
+    monkeypatch.setenv("GOSSIPD_JOBS", str(tmp_path / "jobs"))
+    if jobs is not None:
+        (tmp_path / "jobs").write_text(jobs)
+    engine, commands = an_engine(), []
+    engine.node.on_command = lambda command, id: commands.append(command) or []
+    on_signal(engine, INT, LeaveSection())
+    assert commands == [Leave(True, kind, 600 if kind == "reboot" else 0)]
+
+
 def test_a_leave_that_the_core_refuses_stops_the_daemon():
     engine = an_engine()
     engine.node.on_command = refusing("already left")

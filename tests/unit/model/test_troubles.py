@@ -56,7 +56,7 @@ def test_the_causes_are_those_that_the_documentation_promises():
         ("hides_cluster", CUTS_OFF | {"seeds", "starting"}),
         ("prevents_joining", CUTS_OFF | {"address", "key"}),
         ("concerns_service", {"check", "drained", "outage", "service"}),
-        ("may_be_gone", {"crash", "down", "missing", "renamed", "split"}),
+        ("may_be_gone", {"crash", "down", "missing", "reboot", "renamed", "split"}),
         ("is_logged", set(TroubleCause) - LOGGED_ELSEWHERE),
     ],
 )

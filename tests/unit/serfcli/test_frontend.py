@@ -75,8 +75,8 @@ class Agent:
         if self.reload_error:
             raise self.reload_error
 
-    def leave(self, done, returns):
-        self.actions.append("leave for now" if returns else "leave")
+    def leave(self, done, command):
+        self.actions.append("leave for now" if command.returns else "leave")
         self.life.end_requested.set()
 
     def stop(self):

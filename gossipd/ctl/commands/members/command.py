@@ -243,6 +243,7 @@ def member_json(member: Member) -> dict[str, object]:
         "state": member.state,
         "since": None if member.since is None else rfc3339(member.since),
         "reason": member.reason,
+        "stop": member.stop,
         "incarnation": member.incarnation,
         "rtt_ms": None if member.rtt_s is None else round(member.rtt_s * 1000, 3),
         "previous": None if previous is None else {key: previous.get(key) for key in ("status", "address", "tags")},

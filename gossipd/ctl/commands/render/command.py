@@ -187,7 +187,8 @@ def _report_to_daemon(draft: _Draft, path: str, has_rejected: bool) -> None:
     """Print the lines that the daemon which runs this handler turns into troubles."""
     write_error(draft.authorship.part.line())
     # The threshold may keep a member whose instance is not used, for example because it was drained.
-    if kept := sum(member["name"] in draft.selection.failures for member in draft.selection.records):
+    failed = (member["name"] for member in draft.selection.records if member["status"] == "failed")
+    if kept := sum(name in draft.selection.failures for name in failed):
         write_error(f"{KEEPS_FAILED_MEMBERS} {printable(path)}, because they outnumber the live ones: {kept}\n")
     if draft.left_out:
         write_error(left_out_line(draft.left_out, by_check=has_rejected))

@@ -24,6 +24,7 @@ from gossipd.ctl.text.output import json_line, warn
 from gossipd.files.writer import read_if_exists
 from gossipd.model.generated_files import hidden_sibling
 from gossipd.model.panic_threshold import GONE, Failure, serving_members, without_left_or_displaced
+from gossipd.model.services.catalog import serving_providers, with_service_status
 from gossipd.render.environment import Record
 from gossipd.render.managed_file import replace_state_file
 
@@ -59,7 +60,9 @@ def select_members(arguments: Arguments, path: str, text: str) -> Selection:
     if service:
         selected = providers_of(service, selected)
     if arguments.flag("failed"):
-        chosen = without_left_or_displaced(selected, everyone)
+        counted = map(with_service_status, selected) if service else selected
+        names = {member.name for member in without_left_or_displaced(counted, everyone)}
+        chosen = [member for member in selected if member.name in names]
         failures: dict[str, Failure] = {}
     else:
         before = _read_failures(hidden_sibling(path, FAILURES_SUFFIX))
@@ -93,9 +96,10 @@ def choose_members(
     service: str, selected: list[Member], everyone: list[Member], text: str, before: dict[str, Failure], now: float
 ) -> tuple[list[Member], dict[str, Failure]]:
     """Apply `serving_members` to a file that has `text`. `service` is "" if the file is not for a service."""
-    counted = undrained_providers(service, selected) if service else selected
-    in_file = members_in_text(text, [member for member in counted if member.status == "failed"])
-    return serving_members(counted, everyone, before, now, in_file)
+    in_file = members_in_text(text, [member for member in selected if member.status in GONE])
+    if service:
+        return serving_providers(undrained_providers(service, selected), everyone, before, now, in_file)
+    return serving_members(selected, everyone, before, now, in_file)
 
 
 def _fetch_members(arguments: Arguments, text: str) -> tuple[list[Member], list[Member]]:

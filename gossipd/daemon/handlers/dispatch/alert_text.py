@@ -67,11 +67,11 @@ def _alert(report: Report, wall_time: float) -> tuple[str, list[str]]:
         lines += _section("Up at the moment:", up)
         if report.quiet_s:
             lines += [f"The all-clear will wait for at least {format_duration(report.quiet_s)} without a failure.", ""]
-    lines += _section("Also open:", (_headline([group], alert.sender) for group in report.others))
+    lines += _section("Also open:", (_headline([group], report) for group in report.others))
     groups = [one.group for one in report.groups]
     if is_late and not report.is_over:  # What still lasts goes into the subject.
         groups = [group for group in groups if all(group != ending.group for ending in report.endings)] or groups
-    return f"{label}: {_headline(groups, alert.sender)}", lines
+    return f"{label}: {_headline(groups, report)}", lines
 
 
 def _all_clear(report: Report, wall_time: float) -> tuple[str, list[str]]:
@@ -83,25 +83,26 @@ def _all_clear(report: Report, wall_time: float) -> tuple[str, list[str]]:
     outcomes = _outcomes(report.endings, alert.sender)
     summary = _cut("; ".join(outcomes[:2]), SUMMARY_MAX // 2, "...") + _more(len(outcomes) - 2)
     if report.others:
-        summary += f"; still open: {_headline(report.others, alert.sender)}"
+        summary += f"; still open: {_headline(report.others, report)}"
     else:
         summary += f"; it lasted {duration}"
     lines = [*outcomes, *(_INDENT + line for ending in report.endings for line in _all_names(ending.group)), ""]
     lines += [f"The trouble lasted {duration}, from {_clock(began)} to {_clock(ended)}.", ""]
-    lines += _section("Still open:", (_headline([group], alert.sender) for group in report.others))
+    lines += _section("Still open:", (_headline([group], report) for group in report.others))
     return f"All clear: {summary}", lines
 
 
-def _headline(groups: Sequence[Reported], sender: str) -> str:
+def _headline(groups: Sequence[Reported], report: Report) -> str:
     """Return what clients lose, followed by the most important group."""
     down = {name for group in groups if group.cause != TroubleCause.ISOLATED for name in group.services_down}
+    down.difference_update(report.unchecked)
     doubtful = {name for group in groups for name in group.services_down} - down
     losses = [
         *_sentence(sorted(down), "is unavailable", "are unavailable"),
         *_sentence(sorted(doubtful), "may be unavailable", "may be unavailable"),
     ]
     first = min(groups, key=lambda group: not group.services_down)
-    return "; ".join([*losses, _title(first, sender)]) + _more(len(groups) - 1)
+    return "; ".join([*losses, _title(first, report.alert.sender)]) + _more(len(groups) - 1)
 
 
 def _outcomes(endings: Sequence[Ending], sender: str) -> list[str]:

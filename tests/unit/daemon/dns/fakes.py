@@ -25,6 +25,7 @@ class Cluster:
         self.has_address = trio.Event()
         self.has_address.set()
         self.members_version = 0
+        self.departures = ()
         self.is_adding_members = False
         self.not_ready = not_ready
         self.missing: list[Member] = []

@@ -352,7 +352,7 @@ def test_rebuilding_the_catalog_takes_a_bounded_share_of_the_time(monkeypatch):
     cpu_times = iter([0.0, 0.1, 0.1, 0.1])
     monkeypatch.setattr(catalog, "thread_time", lambda: next(cpu_times))
     engine = SimpleNamespace(
-        node=SimpleNamespace(members=list, members_version=1, doubtful_failures=lambda now: []), now=0.0
+        node=SimpleNamespace(members=list, departures=(), members_version=1, doubtful_failures=lambda now: []), now=0.0
     )
     engine.clock = lambda: engine.now
     engine.add_listener = lambda listener: None

@@ -31,6 +31,7 @@ from gossipd.core.swim.table import Member, MemberState
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.daemon.rpc.records import member_record
 from gossipd.errors import ConfigError, WireError
+from gossipd.model.stops import Stop
 from tests.support.serf import SOURCE, SerfBench, Unexpected, broken
 from tests.support.slow import slow
 
@@ -493,7 +494,7 @@ def test_unexpected_messages_are_rejected_and_an_empty_one_is_ignored():
 def test_a_member_takes_little_memory_here():
     member = SerfBench().memberlist.local
     gc.collect()
-    assert sys.getsizeof(member) <= 208 and not hasattr(member, "__dict__")
+    assert sys.getsizeof(member) <= 216 and not hasattr(member, "__dict__")
 
 
 # what is delivered of a member
@@ -608,7 +609,7 @@ def test_our_state_goes_out_without_empty_slots():
     bench.member_goes_down("a")
     bench.receive_message(leave(3, "a"))
     assert bench.serf.local_state(True, 0.0) == encode_push_pull(
-        PushPullState(4, {"me": 0, "a": 2}, ["a"], 1, 1, failed=[])
+        PushPullState(4, {"me": 0, "a": 2}, ["a"], 1, 1, failed=[], stops={"a": Stop(3)})
     )
 
 

@@ -106,6 +106,7 @@ def test_json_has_every_key_with_serf_and_gossipd(ctl, daemon):
                 "state": "suspect",
                 "since": "2023-11-14T21:13:20.000Z",
                 "reason": "beta: no ack",
+                "stop": None,
                 "incarnation": 7,
                 "rtt_ms": 0.42,
                 "previous": None,

@@ -39,6 +39,7 @@ LEVELS = {
     "own key": (CRITICAL, WARNING),
     "own overload": (WARNING, WARNING),
     "packet size": (WARNING, WARNING),
+    "reboot": (WARNING, WARNING),
     "rejected": (CRITICAL, WARNING),
     "renamed": (WARNING, WARNING),
     "resources": (WARNING, WARNING),
