@@ -104,6 +104,17 @@ def test_a_unit_that_is_stopped_while_it_waits_for_its_restart_stays_stopped(mac
     machine.run("systemctl start app; gossipctl undrain app")
 
 
+def test_a_unit_that_is_stopped_after_it_has_ended_stays_stopped(machine):
+    wait_for_state(machine, "app", "up")
+    machine.run("systemctl stop gossipd-resume; gossipctl drain app --wait 0")
+    machine.run("systemctl mask --runtime gossipd-resume; systemctl kill app")
+    machine.wait("test $(systemctl is-active gossipd-drain@app) = inactive", WITHIN_S)
+    machine.run("systemctl stop app; systemctl unmask --runtime gossipd-resume")
+    wait_for_a_poll(machine)
+    assert machine.output("systemctl is-active app") == "inactive\n"
+    machine.run("systemctl start app; gossipctl undrain app")
+
+
 def test_a_unit_is_started_neither_after_a_crash_nor_beside_a_conflicting_one(machine):
     wait_for_state(machine, "app", "up")
     machine.run("systemctl revert app; gossipctl drain app --wait 0; systemctl kill -s KILL app")

@@ -24,7 +24,7 @@ STATES = {
 SHIPPED = (
     r"etc/gossipd/gossipd\.toml",
     r"etc/needrestart/conf\.d/gossipd\.conf",
-    r"(usr/)?lib/systemd/system/gossipd[\w@-]*\.(service|socket)",
+    r"(usr/)?lib/systemd/system/gossipd[\w@-]*\.(service|socket|target)",
     r"usr/(bin|libexec)/gossip[\w-]+",
     r"usr/lib/sysusers\.d/gossipd\.conf",
     r"usr/lib/python3/dist-packages/gossipd/(\w+/)*(\w+\.(py|html|css|js)|completion\.(bash|fish|zsh))",
