@@ -4,9 +4,10 @@ With a passing status, the result depends on what the header announces:
 
     a length       The whole body must arrive. One that exceeds the limit only has to keep arriving.
     no length      The body must begin or end in time. If it then stays open, it counts as an endless stream.
-    a stream type  The header is enough, because the first event may be far off.
+    chunks         The connection must not end before the last chunk. The first one of a stream may be far off.
+    a stream type  The header is enough, as it is for a redirect without a length.
 
-A chunked body also fails if the connection ends before its last chunk. Reaching a limit is never a failure of the body.
+Reaching a limit is never a failure of the body.
 """
 
 from __future__ import annotations
@@ -82,7 +83,7 @@ class Response:
             is_chunked = bool(_CHUNKED.search(header))
             if not is_chunked and (length := _LENGTH.search(header)):
                 await self._read_length(len(data), int(length[1]), deadline)
-            elif not _STREAM_TYPE.search(header):
+            elif self._status < 300 and not _STREAM_TYPE.search(header):
                 await self._read_open_ended(data, is_chunked)
         if not self._missing or self._is_at_limit(RESPONSE_BYTES_MAX):
             return ""
@@ -125,12 +126,14 @@ class Response:
         Chunks are not decoded, because a stream of tiny ones would take much CPU time. Content that looks like the last
         chunk can only hide a failure.
         """
-        self._missing = "the body"
-        data = data or await self._receive_rest()
-        self._missing = ""
+        if not data and not is_chunked:
+            self._missing = "the body"
+            data = await self._receive_rest()
+            self._missing = ""
         tail = b"\n"
         has_last_chunk = False
         with trio.move_on_after(STREAM_S):
+            data = data or await self._receive_rest()
             while data:
                 if is_chunked:
                     text = tail + data
