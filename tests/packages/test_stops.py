@@ -69,6 +69,7 @@ def test_no_request_fails_while_the_daemon_of_the_only_database_is_stopped_and_a
     assert loads[BY_DNS].responses and loads[BY_DNS].failures == []
     assert site.lb.run("cat /root/db") == "db1\n"
     assert "db still gets traffic, but gossipd is stopped" in site.lb.output("gossipctl status")
+    assert "db is no longer checked" in site.lb.output("timeout 3 gossipctl events --since 10m")
 
     site.lb.run("gossipctl force-leave db1")
     site.lb.wait("! grep db1 /root/db", WITHIN_S)

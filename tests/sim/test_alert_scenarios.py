@@ -58,6 +58,7 @@ INCIDENTS = {
     "service a; wait 10; kill a; wait 8; start a; wait 40": ["Trouble: a: web is down: *", WEB_ON_A[1]],
     "new d e f g; wait 25; cut a b c d e f g; start a b; wait 150": ["Trouble: db is unavailable; c, d, *", DB[1]],
     f"reboot a; wait {REBOOT_S + 99}; restart b; wait 99; restart c; wait 99": HUNG,
+    "drain a; wait 5; reboot a; wait 99": HUNG,
     "reboot a; wait 99; skip 30; wait 99": HUNG,
     "reboot a; wait 99; forget b a; wait 30": [HUNG[0], "All clear: a is no longer in the cluster; *"],
     "stop_daemon c; wait 60": ["Trouble: db may be unavailable; c: db still gets traffic, but gossipd is stop*", DB[1]],

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gossipd.core.commands import SetTags
 from gossipd.core.serf import messages
 from gossipd.errors import WireError
 from gossipd.model.stops import NO_STOP, STOP_TEXT_MAX, Stop
@@ -41,6 +42,7 @@ def observer_after(history):
         ("drain a; drain b; wait 3; stop c; wait 5; stop_daemon d; wait 5; start c", "d"),
         ("drain a; drain b; wait 3; split c; wait 20; stop_daemon d; wait 20; heal; wait 60", "d"),
         ("drain a; drain b; stop_daemon d; wait 5; start d; wait 5; stop d", ""),
+        ("drain a; drain b; wait 3; stop c; wait 5; drain d; wait 5; stop_daemon d; wait 9; start c; wait 20", ""),
     ],
 )
 def test_a_stopped_daemon_is_only_the_last_resort(history, used):
@@ -57,6 +59,7 @@ def test_a_stopped_daemon_is_only_the_last_resort(history, used):
         (f"reboot a; wait {REBOOT_TIMEOUT_S}; restart c; wait 3", True),
         ("stop c; wait 5; reboot a; wait 5; start c; wait 60", True),
         ("reboot a; wait 5; skip 95; wait 20; restart c; wait 20; restart c; wait 20", True),
+        ("reboot a; wait 5; stop c; start a; wait 99; reboot a; wait 2; start c; wait 3; restart c; wait 20", False),
         ("reboot a; wait 5; skip 97; wait 20", False),
         ("reboot a; wait 5; stop c; start a; wait 9; poweroff a; wait 60; start c; wait 3", False),
     ],
@@ -64,6 +67,17 @@ def test_a_stopped_daemon_is_only_the_last_resort(history, used):
 def test_a_reboot_is_a_trouble_from_its_timeout_until_its_record_expires(history, is_overdue):
     overdue = [trouble.members for trouble in observer_after(history).troubles() if trouble.cause == "reboot"]
     assert overdue == ([("a",)] if is_overdue else [])
+
+
+def test_a_drained_instance_of_a_stopped_daemon_is_out_and_its_outage_is_reported():
+    fleet = Fleet(new_world(1))
+    fleet.new("a", "c")
+    fleet._world.command("c", SetTags({"service:cache": "81", "drain:cache": "yes"}))
+    for step in ("wait 5", "stop_daemon c", "wait 5"):
+        fleet.apply(step)
+    process = fleet._processes["a"]
+    assert (process.in_dns("cache"), process.in_dns("db")) == ([], ["10.1.0.2"])
+    assert [(one.cause, *one.services) for one in process.troubles()] == [("outage", "cache"), ("outage", "db")]
 
 
 def test_the_longest_record_and_an_unknown_kind_are_kept():

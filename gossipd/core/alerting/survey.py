@@ -171,6 +171,8 @@ class Survey:
     def _is_held(self, topic: Topic, trouble: Trouble) -> bool:
         if self.is_silenced(topic, trouble):
             return True
+        if trouble.cause is TroubleCause.REBOOT:  # A drain often precedes a reboot, and does not extend its timeout.
+            return False
         if topic.aspect == TroubleCause.OUTAGE:  # Only one that has ended can be dismissed as planned work.
             is_planned = trouble.is_planned or all(self.is_starting(name, topic.service) for name in trouble.members)
             return is_planned and bool(self.serving(topic.service))

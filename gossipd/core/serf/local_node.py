@@ -25,8 +25,8 @@ from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.push_pull import JoinDone
 from gossipd.errors import CommandError
 from gossipd.model.forget_errors import still_alive_error
-from gossipd.model.services.tags import published_tags, with_states_from
-from gossipd.model.stops import NO_STOP, Stop
+from gossipd.model.services.tags import ServiceState, announcements, published_tags, with_states_from
+from gossipd.model.stops import NO_STOP, Stop, StopKind
 
 JOIN_DELAY_S = 0.25
 """The delay before a join intent is broadcast. It is not urgent, as the membership layer announces the new member."""
@@ -159,6 +159,9 @@ class LocalNode:
         self._leave_command_id = id
         has_recipients = self._roster.anyone_else_alive()
         stop = Stop(kind=command.kind, timeout_s=ceil(command.reboot_timeout_s))
+        states = {announced.state for announced in announcements(self.published_tags)}
+        if stop.kind == StopKind.DAEMON and states == {ServiceState.DRAINED}:
+            stop = NO_STOP  # A member that has missed the drain must not keep these instances as its last resort.
         message = self._apply_leave_intent(self._memberlist.config.name, now, out, returns=command.returns, stop=stop)
         if has_recipients:
             self._queues.send(self._clock, message, now, self._wait_during_leave(self._send_leave_message, now))
@@ -226,7 +229,7 @@ class LocalNode:
     ) -> bytes:
         """Create a leave intent with the next Lamport time, apply it to this node's roster, and return it encoded."""
         intent = LeaveIntent(self._clock.increment(), name, prune, returns, stop)
-        self._roster.apply_stop(name, stop._replace(ltime=intent.ltime))
+        self._roster.apply_stop(name, stop._replace(ltime=intent.ltime), now)
         self._roster.apply_leave_intent(name, intent.ltime, now, out, prune=prune)
         return encode_leave(intent)
 

@@ -139,7 +139,7 @@ class StateSync:
             self._missed_prunes.on_peer_list(state.status_ltimes, left, now)
         for name, stop in state.stops.items():
             if clock.accepts_direct(stop.ltime):
-                roster.apply_stop(name, stop)
+                roster.apply_stop(name, stop, now)
         for name in left:
             # As in Serf, the intent has one more than the listed time. See `_listed_ltime`.
             ltime = state.status_ltimes.get(name, 0) + 1

@@ -10,6 +10,7 @@ from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.table import Member
 from gossipd.model.services.tags import ServiceState
+from gossipd.model.stops import StopKind
 
 FIELD_BYTES_MAX = 48 << 10
 """The size limit of the field, which shares a datagram with the message and the names of the members."""
@@ -54,7 +55,8 @@ def _changes(kind: str, member: Member) -> list[_Change]:
     if kind == MEMBER_JOIN:
         return [*current.values(), *removed]
     if kind == MEMBER_LEAVE:
-        return [_Change(name, LEFT) for name in current] + removed
+        reason = StopKind.DAEMON if member.stop == StopKind.DAEMON else ""
+        return [_Change(name, LEFT, reason) for name in current] + removed
     if kind == MEMBER_FAILED:  # A drained instance stays drained, as it does in the catalog.
         lost = [_Change(one.service, ServiceState.FAILED) for one in current.values() if not _is_drain(one)]
         return [*lost, *filter(_is_drain, changed), *removed]

@@ -51,10 +51,10 @@ class ServiceTroubles:
         explanations = self._explanations()
         sees_cluster = not self._readiness.uncertain_reason()
         if self._inputs != (catalog, explanations, sees_cluster):
-            self._inputs = catalog, explanations, sees_cluster
             self._update_start_times(catalog, sees_cluster)
             name = self._engine.node.name
             self._troubles = service_troubles(catalog, name, explanations, self._start_of, sees_cluster=sees_cluster)
+            self._inputs = catalog, explanations, sees_cluster
         # An event may arrive after its change has been seen here, and must not date the member's next change.
         self._event_times = {}
         return self._troubles

@@ -76,8 +76,8 @@ class Instance(Generic[M]):
         self.member = member
         self.used = used
         self.service, self.port, self.state, self.reason = announcement
-        status = service_status(member)
-        if status not in _LISTED or (status == "failed" and self.state is not ServiceState.DRAINED):
+        has_left = member.status == "left" or service_status(member) == "leaving"
+        if has_left or (member.status == "failed" and self.state is not ServiceState.DRAINED):
             self.state = ServiceState.FAILED
             self.reason = ""
 

@@ -130,7 +130,7 @@ class AlertPromises(Promises):
         self._note_healthy()
         wrong = {}
         for one in model.machines.values():
-            if (one.status == "failed" or one.stop == "reboot") and not one.is_drained:
+            if (one.status == "failed" and not one.is_drained) or one.stop == "reboot":
                 wrong["member", one.name] = [one]
             elif one.is_up and not one.serves and not one.is_drained:
                 wrong["instance", one.name] = [one]

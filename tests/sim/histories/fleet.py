@@ -138,7 +138,7 @@ class Fleet:
             machine.has_retired = not returns
             self._model.ever_left.add(machine.name)
             self._end(machine, "left", is_saved=True)
-            machine.stop = kind
+            machine.stop = "" if kind == "daemon" and machine.is_drained else kind
             self._world.leave(machine.name, returns, kind=kind, reboot_timeout_s=REBOOT_TIMEOUT_S)
 
     def stop_daemon(self, *names: str) -> None:

@@ -265,7 +265,7 @@ class Promises:
                     self._expect(promise, is_right, text)
 
     def _check_last_resort(self) -> None:
-        """Check that the only database stays in use without a gap after its daemon has stopped, if not drained."""
+        """Check that the only database stays in use without a gap after its daemon has stopped."""
         model, now = self._model, self._world.now
         db = model.machines.get("c")
         if not db or db.stop != "daemon" or db.ended_at < max(db.changed_at + CALM_S, self._lossy_at):
@@ -276,7 +276,7 @@ class Promises:
             process = self._processes[observer.name]
             is_used = db.ip in process.in_dns("db"), db.ip in process.in_file("db")
             text = f"{now - db.ended_at:.1f} s after the stop, {observer.name} has c in DNS and its file: {is_used}"
-            self._expect("3 last resort", set(is_used) == {not db.is_drained}, text)
+            self._expect("3 last resort", all(is_used), text)
 
     def _check_removals(self, observer: Machine) -> None:
         """Check that no member that has left gets traffic, nor a last resort while another can serve."""

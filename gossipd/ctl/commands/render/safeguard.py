@@ -23,6 +23,7 @@ from gossipd.ctl.commands.render.service import providers_of
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.model.generated_files import hidden_sibling
+from gossipd.model.services.catalog import service_status
 from gossipd.model.services.tags import ServiceState
 from gossipd.re2.machine import Regex
 from gossipd.render.environment import Record, TemplateBug
@@ -113,7 +114,8 @@ class Safeguard:
     def _could_serve(self, member: Member) -> bool:
         """Return True unless the member has left or is drained, or, without a record, has failed."""
         instance = services_in(member.tags).get(self._arguments.service())
-        is_gone = member.status == "left" or (member.status == "failed" and not self._recorded)
+        status = service_status(member) if self._arguments.service() else member.status
+        is_gone = status == "left" or (status == "failed" and not self._recorded)
         return not is_gone and not (instance and instance.state is ServiceState.DRAINED)
 
 

@@ -105,7 +105,6 @@ class Dispatcher:
         self._closing = trio.Event()
         self._closed = trio.Event()
         engine.add_listener(self.on_event)
-        engine.node.serf.roster.stop_listeners.append(self.run_members_handlers)
         engine.add_responder(self.may_respond, runs_scripts=True)
 
     def start(self, handlers: Sequence[Handler]) -> None:
