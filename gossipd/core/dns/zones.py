@@ -41,8 +41,8 @@ from gossipd.core.dns.messages import (
     lowercase,
 )
 from gossipd.core.swim.table import Member
-from gossipd.model.panic_threshold import GONE, without_left_or_displaced
-from gossipd.model.services.catalog import Catalog, Instance, with_service_status
+from gossipd.model.panic_threshold import GONE
+from gossipd.model.services.catalog import Catalog, Instance, possibly_running
 from gossipd.model.services.tags import ServiceState
 from gossipd.text import to_bytes
 
@@ -160,9 +160,7 @@ class Zones:
         if self._hosts is None:
             hosts: dict[Name, list[Member]] = {}
             unnamed = []
-            kept = without_left_or_displaced(map(with_service_status, self._members), self._members)
-            by_name = {member.name: member for member in self._members}
-            for member in (by_name[one.name] for one in kept):
+            for member in possibly_running(self._members, self._members):
                 if labels := self._host_labels(member):
                     hosts.setdefault(labels, []).append(member)
                     for first in range(1, len(labels)):

@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection, Container, Hashable, Iterable,
 from functools import cached_property
 from typing import Generic, NamedTuple
 
-from gossipd.model.panic_threshold import GONE, Failure, ListedMember, M, serving_members
+from gossipd.model.panic_threshold import GONE, Failure, ListedMember, M, serving_members, without_left_or_displaced
 from gossipd.model.services.tags import Announcement, ServiceState, announcements
 from gossipd.model.stops import StopKind
 
@@ -44,12 +44,18 @@ class _Provider(NamedTuple):
     stop: None = None
 
 
-def with_service_status(member: ListedMember) -> ListedMember:
+def _with_service_status(member: ListedMember) -> ListedMember:
     """Return the member or, if its `service_status` differs, a record with that status for the panic threshold."""
     status = service_status(member)
     if status == member.status:
         return member
     return _Provider(member.name, member.address, status, member.since, member.incarnation)
+
+
+def possibly_running(members: Sequence[M], everyone: Iterable[M]) -> list[M]:
+    """Do the same as `without_left_or_displaced`, but treat a member whose daemon alone has stopped as failed."""
+    names = {member.name for member in without_left_or_displaced(map(_with_service_status, members), everyone)}
+    return [member for member in members if member.name in names]
 
 
 def serving_providers(
@@ -61,7 +67,7 @@ def serving_providers(
     if not stopped:
         return serving, after
     # This is a separate pass, because a stop is no sign of a fault in the network, and must keep no failed member.
-    kept, failures = serving_members([*map(with_service_status, members)], everyone, before, now, in_file)
+    kept, failures = serving_members([*map(_with_service_status, members)], everyone, before, now, in_file)
     names = {member.name for member in serving} | stopped.intersection(member.name for member in kept)
     after |= {name: failure for name, failure in failures.items() if name in stopped}
     return [member for member in members if member.name in names], after

@@ -24,7 +24,7 @@ from gossipd.ctl.text.output import json_line, warn
 from gossipd.files.writer import read_if_exists
 from gossipd.model.generated_files import hidden_sibling
 from gossipd.model.panic_threshold import GONE, Failure, serving_members, without_left_or_displaced
-from gossipd.model.services.catalog import serving_providers, with_service_status
+from gossipd.model.services.catalog import possibly_running, serving_providers
 from gossipd.render.environment import Record
 from gossipd.render.managed_file import replace_state_file
 
@@ -60,9 +60,7 @@ def select_members(arguments: Arguments, path: str, text: str) -> Selection:
     if service:
         selected = providers_of(service, selected)
     if arguments.flag("failed"):
-        counted = map(with_service_status, selected) if service else selected
-        names = {member.name for member in without_left_or_displaced(counted, everyone)}
-        chosen = [member for member in selected if member.name in names]
+        chosen = possibly_running(selected, everyone) if service else without_left_or_displaced(selected, everyone)
         failures: dict[str, Failure] = {}
     else:
         before = _read_failures(hidden_sibling(path, FAILURES_SUFFIX))
