@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
+from gossipd.model.services.tags import STOPPED, service_value
 from tests.bench.stand_in import StandIn
 from tests.packages.conftest import INSTALL, invocation
 from tests.support.paths import ROOT
@@ -86,14 +87,19 @@ def copy_from_manual(machine, path):
 
 
 @contextmanager
-def instances(machine, count):
-    """Give the service web this many instances, which are all served by the machine's nginx."""
-    cluster = StandIn(count - 1, KEY, {"service:web": "8080"})
+def joined(machine, cluster):
     with ExitStack() as stack:
         with machine.host.inside():
             stack.enter_context(cluster.running())
         with machine.client() as client:
             client.join([cluster.seed])
+        yield
+
+
+@contextmanager
+def instances(machine, count):
+    """Give the service web this many instances, which are all served by the machine's nginx."""
+    with joined(machine, StandIn(count - 1, KEY, {"service:web": "8080"})):
         machine.wait(f"test $(dig +short +tcp -p 8600 @127.0.0.1 web.service.internal SRV | wc -l) = {count}", WITHIN_S)
         yield
 
@@ -239,3 +245,21 @@ def test_haproxy_keeps_its_servers_among_300_instances(machine, edit):
             time.sleep(1)  # HAProxy asks twice a second.
             assert servers() == first
         assert "DOWN" not in machine.run("journalctl -u haproxy")
+
+
+def test_haproxy_always_has_a_server_while_one_instance_replaces_another(machine):
+    """The second instance is down, so it is in DNS exactly while the first one is drained."""
+    machine.write("/etc/nginx/sites-available/default", "server { listen 8080; listen 8081; return 200 $server_port; }")
+    machine.run("cat /usr/share/doc/gossipd/examples/render/haproxy-dns.cfg >>/etc/haproxy/haproxy.cfg")
+    with joined(machine, StandIn(1, KEY, {"service:web": service_value(8081, STOPPED)})):
+        # HAProxy handles the records in an order of its own, so only one of the two directions may leave a gap.
+        for command, port in [
+            ("systemctl restart nginx haproxy", 8080),
+            ("gossipctl tags set drain=yes", 8081),
+            ("gossipctl undrain", 8080),
+        ]:
+            machine.run(command)
+            machine.wait(f"curl -s 'localhost/[1-4]' | grep -x {str(port) * 4}", WITHIN_S)
+        log = machine.run("systemctl stop haproxy; journalctl --sync; journalctl -u haproxy")
+    assert "removed from SRV record" in log
+    assert "no server available" not in log
