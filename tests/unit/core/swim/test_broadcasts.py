@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 from math import inf
+
+import pytest
 
 from gossipd.core.swim.broadcasts import SENDERS_MAX, WAITING_SHARE, BroadcastQueue
 from gossipd.core.swim.table import DEAD
@@ -150,3 +153,57 @@ def test_an_expired_broadcast_gets_no_eager_copies():
         queue.add(message, 0.0)
         queue.set_expiry(message, expires_at)
     assert [entry.message for entry in queue.take_eager(2.0, 100)] == [b"new"] and not len(queue)
+
+
+@pytest.mark.parametrize("urgent", [False, True])
+@pytest.mark.parametrize("bursts", range(len(DELAYS_S) + 1))
+def test_a_replacement_removes_only_its_predecessor_in_every_phase(bursts: int, urgent: bool) -> None:
+    queue = BroadcastQueue(lambda: 4, DELAYS_S)
+    done: list[float] = []
+    queue.add(b"a", 0.0)
+    queue.add(b"b", 1.0, "name", on_done=done.append, urgent=urgent)
+    queue.add(b"c", 1.0)
+    for _ in range(bursts):
+        queue.requeue(queue.take_eager(9.0, 100), 9.0)
+    queue.select(0, 100, 9.0)
+    queue.add(b"d", 10.0, "name")
+    queue.requeue(queue.take_eager(10.0, 100), 10.0, bursts_max=1)
+    assert queue.select(0, 100, 10.0) == [b"a", b"c", b"d"]
+    queue.prune(0, 11.0)
+    assert done == [10.0]
+
+
+OPERATIONS = {
+    "add": lambda queue: queue.add(b"new", 0.0),
+    "replace an eager one": lambda queue: queue.add(b"0101", 0.0),
+    "replace a waiting one": lambda queue: queue.add(b"0100", 0.0),
+    "duplicate": lambda queue: queue.note_duplicate(b"0100", ANN),
+    "pace": lambda queue: queue.fills_at(40),
+    "burst": lambda queue: queue.requeue(queue.take_eager(0.0, 40), 0.0),
+    "round": lambda queue: queue.select(2, 40, 0.0, to=ANN),
+    "prune": lambda queue: queue.prune(len(queue) - 1, 0.0),
+}
+
+
+@pytest.mark.parametrize("operation", OPERATIONS)
+def test_an_operation_runs_as_many_lines_in_a_deep_queue_as_in_a_shallow_one(operation: str) -> None:
+    def count_lines(depth: int) -> int:
+        queue = BroadcastQueue(lambda: 4, DELAYS_S, lambda: 3)
+        for number in range(depth):
+            queue.add(b"%04d" % number, 0.0, eager=number % 2 == 1)
+        events = []
+
+        def trace(frame, event, argument):
+            if frame.f_globals.get("__name__") == BroadcastQueue.__module__:
+                events.append(event)
+            return trace
+
+        previous = sys.gettrace()
+        sys.settrace(trace)
+        try:
+            OPERATIONS[operation](queue)
+        finally:
+            sys.settrace(previous)
+        return events.count("line")
+
+    assert count_lines(5000) == count_lines(500) > 0
