@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.config.loader import ERRORS_MAX, config_files, find_line, handlers_in, load, merge
+from gossipd.config.loader import ERRORS_MAX, PARSED_FILES_MAX, config_files, find_line, handlers_in, load, merge
 from gossipd.config.schema import SECTIONS, SETTINGS, Config
 from gossipd.config.source import ConfigSource
 from gossipd.core.serf.config import SerfConfig
@@ -432,3 +432,12 @@ def test_a_file_is_serfs_if_its_name_ends_in_json_in_any_case(tmp_path):
 
 def test_the_line_of_an_indented_table_is_found():
     assert find_line("  [b]\n  x = 1\n", "b", "x") == 2
+
+
+@pytest.mark.parametrize(("others", "is_cached"), [(PARSED_FILES_MAX - 1, True), (PARSED_FILES_MAX, False)])
+def test_the_handlers_of_a_limited_number_of_files_are_cached(tmp_path, others, is_cached):
+    files = [tmp_path / f"{number}.toml" for number in range(1 + others)]
+    for file in files:
+        file.write_text('[[handler]]\nrun = "x"')
+    handlers = [handlers_in(str(file)).pop() for file in files]
+    assert (handlers_in(str(files[0]))[0] is handlers[0]) == is_cached

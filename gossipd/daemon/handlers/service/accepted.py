@@ -23,12 +23,14 @@ from typing import Any
 from gossipd.config.handlers import AFTER_S, Handler
 from gossipd.config.loader import config_files, load
 from gossipd.config.source import MissingFile, read_json, read_text
-from gossipd.core.event_filters import ANY, QUERY
+from gossipd.core.event_filters import ANY, CHECK, QUERY
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service.lookup import (
     choose_handler,
     configured_node_name,
+    file_with,
     find_handler,
+    has_handler,
     read_handlers,
     verify_owner,
 )
@@ -56,6 +58,7 @@ class AcceptedHandlers:
         self._paths = paths
         self._record_path = record_path
         self._handlers, self._node_name = self._read_record()
+        self._check_files: dict[Handler, str] = {}  # The file in which each accepted check was last found, or "".
 
     def accept(self) -> None:
         """Record the handlers that are in the settings files now, because the daemon has accepted those files."""
@@ -63,6 +66,7 @@ class AcceptedHandlers:
         if skipped and self._handlers and self._reload_would_fail(os.getuid()):
             return  # The files have become invalid since the daemon read them.
         self._handlers = handlers
+        self._check_files.clear()
         self._node_name = None
         if any(handler.signers for handler in handlers):
             with suppress(ConfigError):
@@ -113,6 +117,8 @@ class AcceptedHandlers:
     def find(self, request: Request, uid: int) -> Handler:
         """Return the handler for a request from a daemon that runs as `uid`. Raises HandlerError if there is none."""
         accepted = choose_handler(self._handlers, request)
+        if accepted and request.event[0] == CHECK and self._is_still_configured(accepted):
+            return accepted
         try:
             current = find_handler(self._paths, request)
         except HandlerError:
@@ -126,6 +132,16 @@ class AcceptedHandlers:
         if accepted and accepted != current and not current.signers and self._reload_would_fail(uid):
             return accepted
         return current
+
+    def _is_still_configured(self, check: Handler) -> bool:
+        """Return True if a trusted file has this accepted check. While it stays in its file, no other one is read.
+
+        That is safe only for checks, because they cannot have `signers`, so no other file can restrict them.
+        """
+        file = self._check_files.get(check)
+        if not (file and has_handler(file, check)):
+            file = self._check_files[check] = file_with(self._paths, check)
+        return bool(file)
 
     def _may_have_gained_signers(self, accepted: Handler) -> bool:
         """Return True if an accepted handler has no `signers`, but the invalid settings files may give it some.

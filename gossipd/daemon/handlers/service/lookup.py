@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Sequence
+from contextlib import suppress
 
 from gossipd.config.handlers import Handler
 from gossipd.config.loader import config_files, handlers_in, read_source
@@ -56,6 +57,25 @@ def read_handlers(paths: Sequence[str]) -> tuple[list[Handler], list[str]]:
             except ConfigError as error:
                 skipped.append(str(error))
     return handlers, skipped
+
+
+def file_with(paths: Sequence[str], handler: Handler) -> str:
+    """Return the first usable settings file that has `handler`, or "" if none does."""
+    for path in paths:
+        with suppress(ConfigError):
+            for name in config_files(path):
+                if has_handler(name, handler):
+                    return name
+    return ""
+
+
+def has_handler(file: str, handler: Handler) -> bool:
+    """Return True if a settings file is trusted and valid, and has `handler`."""
+    try:
+        verify_owner(file)
+        return handler in handlers_in(file)
+    except ConfigError:
+        return False
 
 
 def choose_handler(handlers: Sequence[Handler], request: Request) -> Handler | None:

@@ -7,7 +7,8 @@ from contextlib import nullcontext
 
 import pytest
 
-from gossipd.daemon.handlers.launch.user import User
+from gossipd.config import loader
+from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service import accepted, lookup
 from gossipd.daemon.handlers.service.accepted import AcceptedHandlers
 from gossipd.daemon.handlers.service.protocol import Request
@@ -190,3 +191,62 @@ def test_needs_and_remind_are_recorded_only_if_they_are_set(tmp_path, paths):
     (tmp_path / "a.toml").write_text("[")
     handler = AcceptedHandlers(paths, str(record)).find(REQUEST, os.getuid())
     assert (handler.needs, handler.remind_s) == (("jq",), 60)
+
+
+CHECK = Request("x", variables={b"SERF_EVENT": b"check"})
+SERVICE = '[[service]]\nname = "web"\nport = 80\nrun = "x"\n'
+
+
+@pytest.fixture
+def checked(machine):
+    """Return the handlers of a service that has run the check in web.toml, and a query handler with its script."""
+    machine.configure('[[handler]]\non = ["query"]\nrun = "x"\n')
+    machine.write(machine.settings / "web.toml", SERVICE)
+    arguments = [str(machine.settings)], str(machine.state / "record")
+    AcceptedHandlers(*arguments).accept()
+    handlers = AcceptedHandlers(*arguments)
+    for request in (CHECK, QUERY):
+        handlers.find(request, os.getuid())
+    return handlers
+
+
+@pytest.mark.parametrize("name", ["web.toml", "moved.toml"])
+def test_a_check_reads_only_its_own_file_and_parses_nothing(machine, checked, monkeypatch, name):
+    (machine.settings / "web.toml").rename(machine.settings / name)
+    checked.find(CHECK, os.getuid())
+    reads, read_text = [], loader.read_text
+    monkeypatch.setattr(loader, "read_text", lambda path: reads.append(path) or read_text(path))
+    monkeypatch.delattr(loader, "TomlFile")
+    assert checked.find(CHECK, os.getuid()).script == "x"
+    assert reads == [str(machine.settings / name)]
+
+
+def edit_with_same_size_and_time(machine, file):
+    before = file.stat()
+    file.write_text(SERVICE.replace('"x"', '"y"'))
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+
+REVOCATIONS = {
+    "edited": edit_with_same_size_and_time,
+    "removed": lambda machine, file: file.unlink(),
+    "disabled": lambda machine, file: file.rename(file.with_suffix(".off")),
+    "another user": lambda machine, file: file.write_text(SERVICE + 'user = "root"'),
+    "writable": lambda machine, file: file.chmod(0o664),
+    "another owner": lambda machine, file: machine.not_roots.add(file),
+    "another owner of the directory": lambda machine, file: machine.not_roots.add(file.parent),
+}
+
+
+@pytest.mark.parametrize("change", REVOCATIONS)
+def test_a_check_that_has_run_is_refused_as_soon_as_its_file_no_longer_allows_it(machine, checked, change):
+    REVOCATIONS[change](machine, machine.settings / "web.toml")
+    with pytest.raises(HandlerError, match="as its check"):
+        checked.find(CHECK, os.getuid())
+
+
+def test_a_new_timeout_of_a_check_and_signers_in_another_file_apply_at_once(machine, checked):
+    machine.write(machine.settings / "web.toml", SERVICE + 'timeout = "7s"')
+    machine.write(machine.settings / "z.toml", '[[handler]]\non = ["query"]\nrun = "x"\nsigners = "/keys"')
+    assert checked.find(CHECK, os.getuid()).timeout_s == 7
+    assert checked.find(QUERY, os.getuid()).signers == "/keys"
