@@ -84,12 +84,13 @@ def serving_members(
     before: Mapping[str, Failure],
     now: float,
     in_file: Container[str] = (),
+    others_alive: int = 0,
 ) -> tuple[list[M], dict[str, Failure]]:
     """Return the members that belong in the file, and the state to pass as `before` in the next call.
 
     `selected` has the members that match the file's filters, and `everyone` the whole cluster. `now` is on the same
     clock as the members' `since`. `in_file` names the members that the file is known to list now. It is consulted only
-    for failures that are not recorded in `before`.
+    for failures that are not recorded in `before`. `others_alive` counts live members that are left out of `selected`.
     """
     candidates = without_left_or_displaced(selected, everyone)
     failures = {
@@ -97,7 +98,7 @@ def serving_members(
         for member in selected
         if member.status == "failed"
     }
-    alive_count = sum(member.status not in GONE for member in selected)
+    alive_count = others_alive + sum(member.status not in GONE for member in selected)
     departure_times = sorted(member.since for member in selected if member.status in GONE and member.since is not None)
     last_leave = max((one.since for one in selected if one.status == "left" and one.since is not None), default=-inf)
     candidate_failures = {member.name: failures[member.name] for member in candidates if member.name in failures}

@@ -31,14 +31,15 @@ HANDLER_WAIT_S = 15.0  # The longest wait for the `members` handler to see the w
 class RecordedGossipd(Gossipd):
     """A daemon with a snapshot and handlers, whose pauses are recorded."""
 
-    def __init__(self, lab: Lab, name: str, key: bytes) -> None:
+    def __init__(self, lab: Lab, name: str, key: bytes, serves_dns: bool = False) -> None:
+        host = free_host()
         self._pauses = lab.directory / f"{name}.pauses"
         self._counts = lab.directory / f"{name}.counts"
         self._counts.touch()
         settings = {"snapshot": {"path": str(lab.directory / f"{name}.snapshot")}}
-        super().__init__(
-            name, free_host(), lab.directory, nullcontext, key=base64.b64encode(key).decode(), settings=settings
-        )
+        if serves_dns:
+            settings["dns"] = {"bind": host}
+        super().__init__(name, host, lab.directory, nullcontext, key=base64.b64encode(key).decode(), settings=settings)
         with self.config.open("a") as config:
             config.write(f'[[handler]]\non = ["members"]\nrun = "wc -l >> {self._counts}"\ninterval = "1s"\n')
             config.write('[[handler]]\non = ["member-join"]\nrun = "cat > /dev/null"\n')

@@ -1,7 +1,7 @@
 """One process that stands in for a large encrypted cluster on loopback.
 
 It replies to push/pulls with the whole list, compressed as Serf's agents do, and acknowledges pings and queries for
-all members. It does not gossip.
+all members. It gossips only what a benchmark asks for.
 """
 
 from __future__ import annotations
@@ -16,8 +16,9 @@ from contextlib import contextmanager, suppress
 
 from gossipd.core.addresses import Address, format_address, unpack_ip
 from gossipd.core.serf import messages as serf
+from gossipd.core.serf.tags import TAGS_SINCE, decode_tags, encode_tags
 from gossipd.core.wire.codec import decode, encode
-from gossipd.core.wire.messages import PING, USER, Ack, Ping, PushPullEntry
+from gossipd.core.wire.messages import PING, USER, Ack, Alive, Ping, PushPullEntry
 from gossipd.core.wire.packet import Envelope, wrap_compressed
 from gossipd.core.wire.secure import Keyring
 from gossipd.core.wire.stream import encode_push_pull, seal_stream
@@ -35,6 +36,7 @@ class StandIn:
     def __init__(self, members: int, key: bytes, shared_tags: dict[str, str] | None = None) -> None:
         self._port = reserve_port()
         entries = self._name(crowd(members, port=self._port, shared_tags=shared_tags))
+        self.entries = entries
         self.seed = format_address(address(entries[0]))
         self._names = {address(entry)[0]: entry.name for entry in entries}
         self._envelope = Envelope(Keyring([key]), b"", False, os.urandom)
@@ -65,6 +67,16 @@ class StandIn:
         with socket.create_connection(to, WAIT_S) as connection:
             connection.sendall(self._push_pull)
             _skip_message(connection)
+
+    def change_tags(self, to: Address, index: int, tags: dict[str, str]) -> None:
+        """Announce to the node at `to` that a member has set these tags. Push/pulls keep the older incarnation."""
+        entry = self.entries[index]
+        entry.incarnation += 1
+        entry.meta = encode_tags({**decode_tags(entry.meta), **tags}, TAGS_SINCE)
+        alive = Alive(entry.incarnation, entry.name, entry.addr, entry.port, entry.meta, entry.vsn)
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
+            udp.bind((address(entry)[0], 0))
+            udp.sendto(self._envelope.seal(encode(alive), False), to)
 
     def _bind(self, kind: int) -> socket.socket:
         """Return a socket for the cluster's port on all addresses of the loopback interface, and on no others."""

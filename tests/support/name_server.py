@@ -41,12 +41,12 @@ def zones_of(
     awaited: Iterable[str] = (),
     own_name: str = "me",
     addresses_max: int = 0,
+    catalog: Catalog[Member] | None = None,
 ) -> Zones:
-    catalog = Catalog(members, services_of)
     return Zones(
         domain,
         members,
-        catalog,
+        catalog or Catalog(members, services_of),
         own_name=own_name,
         addresses_max=addresses_max,
         is_uncertain=uncertain,

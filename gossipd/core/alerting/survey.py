@@ -16,7 +16,7 @@ from gossipd.core.serf.tags import decode_services, decode_tags
 from gossipd.core.services.troubles import has_left, service_troubles
 from gossipd.core.swim.isolation import RETURN_S
 from gossipd.core.swim.table import SUSPECT, Member
-from gossipd.model.services.catalog import Catalog, Instance
+from gossipd.model.services.catalog import Catalog, SimilarInstances
 from gossipd.model.services.tags import DRAIN_ALL, YES, ServiceState, has_drain
 from gossipd.model.silences import Silence
 from gossipd.model.troubles import Trouble, TroubleCause, details_advice, traits_of
@@ -99,13 +99,13 @@ class Survey:
 
     def serving(self, service: str) -> list[str]:
         """Return the members on which a service is known to be up."""
-        names = [one.member.name for one in self.catalog().instances(service) if one.state is ServiceState.UP]
+        names = sorted(self.catalog().up(service))
         return [name for name in names if name == self.node.name] if self.lost else names
 
     def unchecked(self) -> list[str]:
         """Return the services that may work, although the daemons of their instances are stopped."""
-        catalog = self.catalog()
-        return [name for name in catalog.names_not_all_up() if any(map(has_left, catalog.instances(name)))]
+        troubled = self.catalog().troubled(self.node.name)
+        return [name for name, instances in troubled.items() if any(has_left(one) and one.used for one in instances)]
 
     def _follow_members(self) -> None:
         """Note which services of the members that have just joined have come up."""
@@ -158,8 +158,8 @@ class Survey:
         if any(traits_of(cause).hides_cluster for cause in self.own_causes):
             return []
 
-        def since(instance: Instance[Member]) -> float:
-            return self._now if instance.member.status == "alive" else instance.member.since
+        def since(similar: SimilarInstances[Member]) -> float:
+            return self._now if similar.member.status == "alive" else min(one.since for one in similar.members)
 
         troubles = service_troubles(self.catalog(), self.node.name, {}, since, sees_cluster=True)
         announced = (one for member in self._maybe_alive() for one in decode_services(member.meta))

@@ -27,6 +27,7 @@ from gossipd.core.dns.messages import (
     RCODE,
     RECURSION_DESIRED,
     RESPONSE,
+    SRV,
     TRUNCATED,
     A,
     Question,
@@ -174,6 +175,8 @@ def _candidates(entry: Entry, kind: int, addresses_max: int, room: int, rng: Ran
             yield from rng.sample(records, min(addresses_max, room // _RECORD_HEAD_BYTES + 1))
         else:
             yield from records
+    if kind in (SRV, ANY):
+        yield from entry.locations
 
 
 def _write_answers(writer: Writer, question: Question, answers: Sequence[RecordBody], entry: Entry) -> None:

@@ -1,4 +1,4 @@
-"""The content of the zones service.DOMAIN and node.DOMAIN, for one version of the member list.
+"""The content of the zones service.DOMAIN and node.DOMAIN, which follows a catalog.
 
     web.service.DOMAIN, _web._tcp.service.DOMAIN, _web._udp.service.DOMAIN    A, AAAA and SRV of the used instances
     web1.node.DOMAIN                                                          A or AAAA of a member that may be running
@@ -18,45 +18,27 @@ member list is uncertain, a name therefore gets SERVFAIL in these cases:
 
 from __future__ import annotations
 
-import re
 import struct
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from enum import IntEnum
-from hashlib import blake2b
 
-from gossipd.core.addresses import plain_ip
-from gossipd.core.dns.messages import (
-    AAAA,
-    SOA,
-    SRV,
-    SRV_FIELDS,
-    A,
-    Name,
-    RecordBody,
-    encode_name,
-    is_too_long,
-    lowercase,
-)
+from gossipd.core.dns.hosts import Hosts, split_labels
+from gossipd.core.dns.messages import SOA, Name, RecordBody, encode_name, lowercase
+from gossipd.core.dns.service_records import Locations, ServiceRecords
 from gossipd.core.swim.table import Member
-from gossipd.model.panic_threshold import GONE
-from gossipd.model.services.catalog import Catalog, Instance, possibly_running
-from gossipd.model.services.tags import ServiceState
-from gossipd.text import to_bytes
+from gossipd.model.services.catalog import Catalog
+from gossipd.model.services.tags import Announcement
+
+OUTDATED_MAX = 256
+"""If more members of a service change between two queries for it, its records are discarded, and later built anew."""
 
 _SERVICE = b"service"
 _NODE = b"node"
-_ADDRESS = b"addr"
 _CONSUL = b"consul"
 _PROTOCOLS = (b"_tcp", b"_udp")
-_HOST_NAME = re.compile(r"[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII)
-_ADDRESS_NAME = re.compile(r"([0-9a-f]{8}|[0-9a-f]{32})\.addr", re.IGNORECASE)
-
-# All instances are equal.
-_PRIORITY = 1
-_WEIGHT = 1
 # The serial number, three timers for secondary servers, of which there are none, and the TTL of negative answers.
 _SOA_NUMBERS = struct.pack(">5I", 1, 60, 60, 60, 0)
 
@@ -75,12 +57,15 @@ class Code(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """What the zones have under one name."""
+    """What the zones have under one name. It is valid until the catalog changes."""
 
     code: Code
     soa: RecordBody | None = None  # The SOA record of the name's zone, or None if there is no authoritative answer.
     records: Mapping[int, Sequence[RecordBody]] = field(default_factory=dict)  # By type, in a stable order.
-    target_addresses: Mapping[Name, Sequence[RecordBody]] = field(default_factory=dict)  # For the SRV records.
+    locations: Iterable[RecordBody] = ()  # The SRV records, also in a stable order.
+    target_addresses: Mapping[Name, Sequence[RecordBody]] = field(
+        default_factory=dict
+    )  # For the locations read so far.
 
 
 _REFUSED = Entry(Code.REFUSED)
@@ -88,7 +73,7 @@ _UNCERTAIN = Entry(Code.SERVFAIL)
 
 
 class Zones:
-    """Looks up names. The index of the members and the records of each service are built on first use."""
+    """Looks up names. The records of a service are built on first use, and then updated member by member."""
 
     def __init__(
         self,
@@ -102,23 +87,43 @@ class Zones:
         awaited_services: Iterable[str],
         indexing: Callable[[], AbstractContextManager[None]],
     ) -> None:
-        """`awaited_services` names a service once for each instance on a member that has not been found again.
+        """`members` are those that the catalog has now.
 
-        Work that grows with the member list runs inside `indexing()`, so that the caller can measure it.
+        Work that may grow with the member list runs inside `indexing()`, so that the caller can measure it.
         """
-        self.is_uncertain = is_uncertain
-        self._domain = _labels(domain.removesuffix("."))
+        self._domain = split_labels(domain.removesuffix("."))
         self.addresses_max = addresses_max  # The limit on the addresses of one family in an answer, or 0 for none.
-        self._own_name = own_name
-        self._members = members
         self._catalog = catalog
-        self._awaited = Counter(awaited_services)
         self._indexing = indexing
         self._soas = {(label, *self._domain): _soa((label, *self._domain)) for label in (_SERVICE, _NODE)}
         if self._domain[-1] == _CONSUL:
             self._soas[self._domain] = _soa(self._domain)
-        self._hosts: dict[Name, list[Member]] | None = None
-        self._services: dict[str, Entry | None] = {}  # Only announced services, so that clients cannot fill it.
+        self._hosts = Hosts((_NODE, *self._domain), own_name)
+        # These have only announced services, so that clients cannot fill them.
+        self._records: dict[str, ServiceRecords] = {}
+        self._entries: dict[str, Entry | None] = {}
+        self.set_doubts(is_uncertain, awaited_services)
+        for member in members:
+            self._follow(member.name, ())
+        catalog.listeners.append(self._follow)
+
+    def set_doubts(self, is_uncertain: bool, awaited_services: Iterable[str]) -> None:
+        """`awaited_services` names a service once for each instance on a member that has not been found again."""
+        self.is_uncertain = is_uncertain
+        self._awaited = Counter(awaited_services)
+        self._entries.clear()
+
+    def _follow(self, name: str, announced: Sequence[Announcement]) -> None:
+        """Take over the change of a member that has or had these services."""
+        self._entries.clear()
+        self._hosts.discard(name)
+        if member := self._catalog.running(name):
+            self._hosts.add(member)
+        for said in announced:
+            if records := self._records.get(said.service):
+                records.outdated[name] = None
+                if len(records.outdated) > OUTDATED_MAX or said.service not in self._catalog:
+                    del self._records[said.service]
 
     def zone_of(self, name: Name) -> Name:
         """Return the suffix of `name` that is its zone, if it is in one."""
@@ -141,51 +146,10 @@ class Zones:
             return _UNCERTAIN if self.is_uncertain else Entry(Code.NXDOMAIN, soa)
         return entry
 
-    # Members
-
     def _find_node(self, labels: Name, soa: RecordBody) -> Entry | None:
         """Return the entry for the labels before node.DOMAIN, or None if there is no such name."""
-        if self._hosts is None:
-            with self._indexing():
-                self._host_index()
-        members = self._host_index().get(labels)
-        return None if members is None else Entry(Code.NOERROR, soa, _by_type(_address_records(members)))
-
-    def _host_index(self) -> dict[Name, list[Member]]:
-        """Return the members under each host name. A name without members is a suffix of a name with dots.
-
-        Names that differ only in case or in a trailing dot are one name in DNS. Failed members have it only if no other
-        member does. A member that shares its name or has none also gets a name that is made from its address.
-        """
-        if self._hosts is None:
-            hosts: dict[Name, list[Member]] = {}
-            unnamed = []
-            for member in possibly_running(self._members, self._members):
-                if labels := self._host_labels(member):
-                    hosts.setdefault(labels, []).append(member)
-                    for first in range(1, len(labels)):
-                        hosts.setdefault(labels[first:], [])
-                else:
-                    unnamed.append(member)
-            for members in hosts.values():
-                if len(members) > 1:
-                    unnamed += members
-                    members[:] = [member for member in members if member.status not in GONE] or members
-            for member in unnamed:
-                hosts[_address_labels(member)] = [member]
-                hosts.setdefault((_ADDRESS,), [])
-            self._hosts = hosts
-        return self._hosts
-
-    def _host_labels(self, member: Member) -> Name:
-        """Return the labels that precede node.DOMAIN for a member, or () if its name cannot be a host name there."""
-        name = member.name.removesuffix(".")
-        if not _HOST_NAME.fullmatch(name) or _ADDRESS_NAME.fullmatch(name):
-            return ()
-        labels = _labels(name)
-        return () if is_too_long((*labels, _NODE, *self._domain)) else labels
-
-    # Services
+        addresses = self._hosts.addresses(labels)
+        return None if addresses is None else Entry(Code.NOERROR, soa, _by_type(addresses))
 
     def _find_service(self, labels: Name, soa: RecordBody) -> Entry | None:
         """Return the entry for the labels before service.DOMAIN, or None if there is no such name."""
@@ -199,57 +163,28 @@ class Zones:
             case _:
                 return None
         name = service.decode("latin-1")
-        if name not in self._services and name in self._catalog:
+        if name not in self._entries and name in self._catalog:
             with self._indexing():
-                instances = self._catalog.instances(name)
-                self._services[name] = self._service_entry(instances, soa) if instances else None
-        return self._services.get(name)
+                self._entries[name] = self._service_entry(name, soa) if self._catalog.has_instances(name) else None
+        return self._entries.get(name)
 
-    def _service_entry(self, instances: Sequence[Instance[Member]], soa: RecordBody) -> Entry:
-        """Build the entry for a service from all its instances."""
-        used = sorted((instance for instance in instances if instance.used), key=self._rank)
-        not_down = sum(instance.state is not ServiceState.DOWN for instance in used)
-        if self.is_uncertain and not_down < max(1, self._awaited[instances[0].service]):
+    def _service_entry(self, service: str, soa: RecordBody) -> Entry:
+        """Bring the records of a service up to date, and return its entry."""
+        used = self._catalog.used(service)
+        not_down = len(self._catalog.up(service)) + len(used.kept)
+        if self.is_uncertain and not_down < max(1, self._awaited[service]):
             return _UNCERTAIN
-        endpoints = {(plain_ip(instance.member.addr), instance.port) for instance in used}
-        locations: dict[tuple[Name, int], RecordBody] = {}
-        target_addresses: dict[Name, list[RecordBody]] = {}
-        for instance in used:
-            labels = self._host_labels(instance.member)
-            addresses = _address_records(self._host_index().get(labels, ()))
-            # If several members share the name, clients may connect to any of them.
-            if not addresses or any((address.data, instance.port) not in endpoints for address in addresses):
-                labels = _address_labels(instance.member)
-                addresses = _address_records([instance.member])
-            target = (*labels, _NODE, *self._domain)
-            fields = SRV_FIELDS.pack(_PRIORITY, _WEIGHT, instance.port)
-            locations[target, instance.port] = RecordBody(SRV, fields, target)
-            target_addresses[target] = addresses
-        records = _by_type([*_address_records(instance.member for instance in used), *locations.values()])
-        return Entry(Code.NOERROR, soa, records, target_addresses)
-
-    def _rank(self, instance: Instance[Member]) -> bytes:
-        """Return a sort key that survives changes and restarts, but differs between nodes (rendezvous hashing)."""
-        return blake2b(to_bytes(f"{self._own_name} {instance.member.name}"), digest_size=8).digest()
-
-
-def _address_labels(member: Member) -> Name:
-    return plain_ip(member.addr).hex().encode(), _ADDRESS
-
-
-def _labels(host_name: str) -> Name:
-    return tuple(host_name.lower().encode().split(b"."))
+        records = self._records.get(service)
+        if records is None or records.used is not used:
+            records = self._records[service] = ServiceRecords(self._hosts, used)
+        records.update()
+        locations = Locations(records)
+        return Entry(Code.NOERROR, soa, records.addresses, locations, locations.target_addresses)
 
 
 def _soa(zone: Name) -> RecordBody:
     """Return the SOA record of a zone. Every daemon is its own primary server."""
     return RecordBody(SOA, encode_name((b"localhost",)) + encode_name((b"hostmaster", *zone)) + _SOA_NUMBERS)
-
-
-def _address_records(members: Iterable[Member]) -> list[RecordBody]:
-    """Return an A or AAAA record for each distinct address of these members."""
-    addresses = dict.fromkeys(plain_ip(member.addr) for member in members)
-    return [RecordBody(A if len(address) == 4 else AAAA, address) for address in addresses]
 
 
 def _by_type(records: Iterable[RecordBody]) -> dict[int, list[RecordBody]]:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import Member
 from gossipd.model.advice import Advice, advise, command, shell_word
-from gossipd.model.services.catalog import Catalog, Instance
+from gossipd.model.services.catalog import Catalog, Instance, SimilarInstances
 from gossipd.model.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
 from gossipd.model.troubles import Reason, Trouble, TroubleCause, first_few
 
@@ -39,26 +39,28 @@ class _Group(NamedTuple):
     """The instances of one service that have the same state and reason."""
 
     cause: TroubleCause
-    instances: list[Instance[Member]]
+    instances: list[SimilarInstances[Member]]
 
 
 def service_troubles(
     catalog: Catalog[Member],
     own_name: str,
     explanations: Mapping[str, Explanation],
-    since: Callable[[Instance[Member]], float],
+    since: Callable[[SimilarInstances[Member]], float],
     *,
     sees_cluster: bool,
 ) -> list[Trouble]:
     """Return a trouble for each service and reason, the most important first.
 
-    `explanations` are those of this machine, by service, and `since` returns when an instance entered its state. Unless
-    this node `sees_cluster`, it cannot know that no instance is up, and reports no outage.
+    `explanations` are those of this machine, by service, and `since` returns when the first of some instances entered
+    its state. Unless this node `sees_cluster`, it cannot know that no instance is up, and reports no outage.
     """
     groups = [
         group
-        for name in catalog.names_not_all_up()
-        for group in _groups(catalog.last_instances(name), own_name if name in explanations else None, sees_cluster)
+        for name, instances in catalog.troubled(own_name).items()
+        for group in _groups(
+            instances, own_name if name in explanations else None, sees_cluster and not catalog.up(name)
+        )
     ]
     groups.sort(key=lambda group: _BY_IMPORTANCE.index(group.cause))
     shown = groups if len(groups) <= TROUBLES_MAX else groups[: TROUBLES_MAX - len(_BY_IMPORTANCE)]
@@ -69,14 +71,14 @@ def service_troubles(
     return troubles
 
 
-def _groups(instances: list[Instance[Member]], separate_name: str | None, sees_cluster: bool) -> Iterator[_Group]:
+def _groups(instances: list[SimilarInstances[Member]], separate_name: str | None, is_outage: bool) -> Iterator[_Group]:
     """Yield the groups of one service that are worth a trouble. `separate_name` is not grouped if it is down.
 
     A failed member is a trouble already. Its instance is mentioned only if nothing else would show the outage.
     """
     states = {instance.state for instance in instances}
     causes = {ServiceState.DOWN: TroubleCause.SERVICE, ServiceState.DRAINED: TroubleCause.DRAINED}
-    if sees_cluster and ServiceState.UP not in states:
+    if is_outage and ServiceState.UP not in states:
         causes[min(states, key=_STATES_OF_OUTAGES.index)] = TroubleCause.OUTAGE
     groups: dict[tuple[ServiceState, str, bool, bool], _Group] = {}
     for instance in instances:
@@ -92,7 +94,7 @@ def _groups(instances: list[Instance[Member]], separate_name: str | None, sees_c
 def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanation], since: float) -> Trouble:
     """Put a group into words."""
     first = group.instances[0]
-    members = tuple(instance.member.name for instance in group.instances)
+    members = _member_names(group.instances)
     is_here = members == (own_name,)
     reason, advice = _describe(first, is_here, explanations)
     public, _ = _describe(first, is_here, {})
@@ -114,7 +116,11 @@ def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanatio
     )
 
 
-def _is_planned(cause: TroubleCause, instances: list[Instance[Member]]) -> bool:
+def _member_names(instances: list[SimilarInstances[Member]]) -> tuple[str, ...]:
+    return tuple(sorted({member.name: None for similar in instances for member in similar.members}))
+
+
+def _is_planned(cause: TroubleCause, instances: list[SimilarInstances[Member]]) -> bool:
     """Return True for an outage in which no instance has failed or is down."""
     return cause is TroubleCause.OUTAGE and all(one.state is ServiceState.DRAINED or has_left(one) for one in instances)
 
@@ -152,9 +158,9 @@ def _describe(
     return Reason(f"{service} is down: {text}" if text else f"{service} is down"), advice
 
 
-def _summary(cause: TroubleCause, instances: list[Instance[Member]], since: float) -> Trouble:
+def _summary(cause: TroubleCause, instances: list[SimilarInstances[Member]], since: float) -> Trouble:
     """Return one trouble for the instances for which there is no room."""
-    members = tuple(sorted({instance.member.name for instance in instances}))
+    members = _member_names(instances)
     services = tuple(sorted({instance.service for instance in instances}))
     reason = f"{_SUMMARIES[cause]}: {first_few(services)}"
     advice = advise("run:", command("gossipctl services"))

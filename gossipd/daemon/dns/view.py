@@ -22,7 +22,7 @@ HOLD_POLL_S = 0.01
 
 
 class CurrentZones:
-    """Rebuilds the zones when they are read after a change of the member list. It has no task and no timer."""
+    """Updates the zones when they are read after a change of the member list. It has no task and no timer."""
 
     def __init__(self, engine: Engine, catalog: CurrentCatalog, readiness: ViewReadiness, settings: DnsSection) -> None:
         self._engine = engine
@@ -31,17 +31,21 @@ class CurrentZones:
         self._settings = settings
         self._rejoin_deadline = engine.clock() + HOLD_S if engine.has_address.is_set() else inf
         self._merge_deadline = inf
-        self._rebuild_not_before = -inf
+        self._update_not_before = -inf
         self._version = -1  # The version of the member list in the zones.
-        self._zones = self._build(was_uncertain=True)
+        self._no_zones = self._new_zones(Catalog((), services_of), [])
+        self._zones = self._new_zones(catalog.get(), [*engine.node.members(), *catalog.unlisted.values()])
+        self._update()
 
     def get(self) -> Zones:
-        """Return the zones. Uncertain ones are always due for a rebuild, because doubts can end without any change."""
+        """Return the zones. Uncertain ones are always due for an update, because doubts can end without any change."""
+        if not self._engine.has_address.is_set():
+            return self._no_zones  # This node's record has only a placeholder.
         is_outdated = self._engine.node.members_version != self._version
         is_due = is_outdated or self._zones.is_uncertain or self._is_list_incomplete()
-        if is_due and self._engine.clock() >= self._rebuild_not_before:
+        if is_due and self._engine.clock() >= self._update_not_before:
             with self._indexing():
-                self._zones = self._build(self._zones.is_uncertain)
+                self._update()
         return self._zones
 
     async def wait_until_settled(self) -> None:
@@ -58,7 +62,7 @@ class CurrentZones:
             if not await self._wait_for_address():
                 return
             self._rejoin_deadline = min(self._rejoin_deadline, clock() + HOLD_S)
-        while clock() < self._rejoin_deadline and self.get().is_uncertain:
+        while clock() < self._rejoin_deadline and (node.is_adding_members or self.get().is_uncertain):
             await trio.sleep(HOLD_POLL_S)
         if not node.is_adding_members:
             self._merge_deadline = inf
@@ -80,32 +84,37 @@ class CurrentZones:
     def _is_list_incomplete(self) -> bool:
         return self._engine.node.is_adding_members or bool(self._readiness.uncertain_reason())
 
-    def _build(self, was_uncertain: bool) -> Zones:
-        """Build the zones from the member list. They are empty while this node only has a placeholder as address."""
-        node = self._engine.node
-        has_address = self._engine.has_address.is_set()
-        catalog: Catalog[Member] = self._catalog.get() if has_address else Catalog((), services_of)
-        awaited = node.serf.missed_departures.awaited()
-        # Another reader may have built the catalog from a list that was still incomplete.
-        has_stale_doubt = was_uncertain and self._catalog.version != node.members_version
-        self._version = self._catalog.version
+    def _new_zones(self, catalog: Catalog[Member], members: list[Member]) -> Zones:
         return Zones(
             self._settings.domain,
-            [*node.members(), *self._catalog.unlisted] if has_address else [],
+            members,
             catalog,
-            own_name=node.name,
+            own_name=self._engine.node.name,
             addresses_max=self._settings.addresses_max,
-            is_uncertain=not has_address or bool(awaited) or has_stale_doubt or self._is_list_incomplete(),
-            awaited_services=(announcement.service for member in awaited for announcement in services_of(member)),
+            is_uncertain=True,
+            awaited_services=(),
             indexing=self._indexing,
+        )
+
+    def _update(self) -> None:
+        """Update the catalog, which the zones follow, and decide whether they are uncertain."""
+        node = self._engine.node
+        self._catalog.get()
+        awaited = node.serf.missed_departures.awaited()
+        # Another reader may have updated the catalog from a list that was still incomplete.
+        has_stale_doubt = self._zones.is_uncertain and self._catalog.version != node.members_version
+        self._version = self._catalog.version
+        self._zones.set_doubts(
+            bool(awaited) or has_stale_doubt or self._is_list_incomplete(),
+            (announcement.service for member in awaited for announcement in services_of(member)),
         )
 
     @contextmanager
     def _indexing(self) -> Iterator[None]:
-        """Postpone the next rebuild, so that blocks like this one take at most REBUILD_SHARE of the time."""
+        """Postpone the next update, so that blocks like this one take at most REBUILD_SHARE of the time."""
         started_at = thread_time()
         now = self._engine.clock()
         try:
             yield
         finally:
-            self._rebuild_not_before = max(self._rebuild_not_before, now) + (thread_time() - started_at) / REBUILD_SHARE
+            self._update_not_before = max(self._update_not_before, now) + (thread_time() - started_at) / REBUILD_SHARE

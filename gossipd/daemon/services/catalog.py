@@ -2,63 +2,78 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from copy import copy
 from time import thread_time
 
-from gossipd.core.events import Event, MemberEvent
-from gossipd.core.serf.members.departures import UNREPORTED
+from gossipd.core.serf.members.departures import Departure
 from gossipd.core.serf.tags import TAGS_SINCE, decode_services, decode_tags, encode_tags
 from gossipd.core.swim.table import Member, Status
 from gossipd.daemon.engine import Engine
-from gossipd.model.services.catalog import Catalog, History
+from gossipd.model.panic_threshold import without_left_or_displaced
+from gossipd.model.services.catalog import Catalog
 from gossipd.model.services.tags import SERVICE_PREFIX, Announcement
 from gossipd.model.stops import StopKind
 
 REBUILD_SHARE = 0.1
-"""While the member list keeps changing, rebuilding the catalog takes at most this share of the time."""
-
-_PREFIX_BYTES = SERVICE_PREFIX.encode()
+"""While the member list keeps changing, the updates that readers cause take at most this share of the time."""
+CHANGES_MAX = 128
+"""This many changed members are taken over without waiting for a reader, so that no update has many at once."""
 
 
 class CurrentCatalog:
-    """Rebuilds the catalog when it is read after a change of the member list. It has no task and no timer."""
+    """Passes the changed members to the catalog when it is read. It has no task and no timer."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._catalog: Catalog[Member] = Catalog((), services_of)
-        self.version = -1  # The version of the member list that the catalog was built from.
-        self._rebuild_not_before = 0.0
-        self._has_doubtful = False  # True if the catalog counts a failed member as alive.
-        self._history: History = {}
-        self.unlisted: list[Member] = []  # The members of the catalog that the member list does not have yet.
-        # The metadata and the services of each member that has any. A large cluster would overrun the shared cache.
-        self._decoded: dict[str, tuple[bytes, tuple[Announcement, ...]]] = {}
-        engine.add_listener(self._decode_ahead)
+        self._catalog = Catalog(engine.node.members(), services_of)
+        self.version = -1  # The version of the member list that the catalog has reached.
+        self._update_not_before = 0.0
+        self._changed: dict[str, None] = {}
+        self._doubtful: dict[str, Member] = {}  # The failed members that the catalog counts as alive.
+        self.unlisted: dict[str, Member] = {}  # The members of the catalog that the member list does not have yet.
+        engine.node.serf.roster.member_listeners.append(self._note_change)
 
     def get(self) -> Catalog[Member]:
-        """Return the catalog. It remains the same object until the member list has changed."""
+        """Return the catalog, which is always the same object."""
         engine = self._engine
-        if self._has_doubtful and not engine.node.doubtful_failures(engine.clock()):
+        if self._doubtful and not engine.node.doubtful_failures(engine.clock()):
             self.version = -1  # Doubts can end without a change of the member list.
-        if engine.node.members_version != self.version and engine.clock() >= self._rebuild_not_before:
+        if engine.node.members_version != self.version and engine.clock() >= self._update_not_before:
             started_at = thread_time()
             self.version = engine.node.members_version
-            self.unlisted = self._unlisted_providers()
-            members = [*self._members(), *self.unlisted]
-            self._catalog = Catalog(members, self._services_of, self._history, engine.clock())
-            self._decoded = {name: entry for name, entry in self._decoded.items() if engine.node.member(name)}
-            self._rebuild_not_before = engine.clock() + (thread_time() - started_at) / REBUILD_SHARE
+            unlisted = {member.name: member for member in self._unlisted_providers()}
+            self._changed |= dict.fromkeys([*self.unlisted, *unlisted])
+            self.unlisted = unlisted
+            self._update()
+            self._update_not_before = engine.clock() + (thread_time() - started_at) / REBUILD_SHARE
         return self._catalog
 
-    def _members(self) -> Collection[Member]:
-        """Return the members, with those whose failure is doubtful as they were before it."""
+    def _note_change(self, name: str) -> None:
+        self._changed[name] = None
+        if len(self._changed) >= CHANGES_MAX:
+            with self._engine.guard:  # The node is in the middle of a step.
+                self._update()
+
+    def _update(self) -> None:
+        """Pass on the members that have changed, and those about which a doubt has begun or ended."""
         node = self._engine.node
-        revived = {member.name: copy(member) for member in node.doubtful_failures(self._engine.clock())}
-        self._has_doubtful = bool(revived)
-        for member in revived.values():
-            member.status = Status.ALIVE
-        return [revived.get(member.name, member) for member in node.members()] if revived else node.members()
+        now = self._engine.clock()
+        if failed := node.doubtful_failures(now):
+            failed = without_left_or_displaced(failed, node.members())
+        doubtful = {member.name: member for member in failed}
+        names = [*self._changed, *sorted(doubtful.keys() ^ self._doubtful.keys())]
+        self._changed = {}
+        self._doubtful = doubtful
+        self._catalog.update({name: self._member(name) for name in names}, now)
+
+    def _member(self, name: str) -> Member | None:
+        """Return the record for the catalog. A member whose failure is doubtful appears as it was before."""
+        if name not in self._doubtful:
+            return self._engine.node.member(name) or self.unlisted.get(name)
+        member = copy(self._doubtful[name])
+        member.status = Status.ALIVE
+        return member
 
     def _unlisted_providers(self) -> list[Member]:
         """Return the departed members of the snapshot for each service whose last resort may be a stopped daemon.
@@ -66,36 +81,25 @@ class CurrentCatalog:
         After a start, it takes up to a minute until they are listed. Services that have members which may still be
         found are left out, and so are their tags.
         """
-        node = self._engine.node
-        if not any(one.last_stop.kind == StopKind.DAEMON and one.stage in UNREPORTED for one in node.departures):
+        missed = self._engine.node.serf.missed_departures
+        now = self._engine.clock()
+        stopped = missed.preview(now, lambda entry: entry.last_stop.kind == StopKind.DAEMON)
+        if wanted := _service_names(member for member in stopped if member.stop == StopKind.DAEMON):
+            wanted -= _service_names(missed.awaited())
+        if not wanted:
             return []
-        members = node.serf.missed_departures.preview(self._engine.clock())
-        wanted = _service_tags(member for member in members if member.stop == StopKind.DAEMON)
-        wanted -= _service_tags(node.serf.missed_departures.awaited())
+        members = missed.preview(now, lambda entry: not wanted.isdisjoint(_service_names([entry])))
+        keys = {SERVICE_PREFIX + service for service in wanted}
         for member in members:
-            tags = {key: value for key, value in decode_tags(member.meta).items() if key in wanted}
+            tags = {key: value for key, value in decode_tags(member.meta).items() if key in keys}
             member.meta = encode_tags(tags, TAGS_SINCE)
-        return [member for member in members if services_of(member)]
-
-    def _decode_ahead(self, event: Event) -> None:
-        """Decode the services of the members in an event, so that no rebuild has to decode many at once."""
-        if isinstance(event, MemberEvent):
-            for member in event.members:
-                self._services_of(member)
-
-    def _services_of(self, member: Member) -> tuple[Announcement, ...]:
-        if _PREFIX_BYTES not in member.meta:
-            return ()
-        entry = self._decoded.get(member.name)
-        if entry is None or entry[0] != member.meta:
-            entry = self._decoded[member.name] = member.meta, services_of(member)
-        return entry[1]
+        return members
 
 
-def _service_tags(members: Iterable[Member]) -> set[str]:
-    return {SERVICE_PREFIX + announced.service for member in members for announced in services_of(member)}
+def _service_names(members: Iterable[Member | Departure]) -> set[str]:
+    return {announced.service for member in members for announced in services_of(member)}
 
 
-def services_of(member: Member) -> tuple[Announcement, ...]:
+def services_of(member: Member | Departure) -> tuple[Announcement, ...]:
     """Return the services that a member announces. A member without any costs only a search in its metadata."""
     return decode_services(member.meta)

@@ -10,11 +10,9 @@ from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog, services_of
-from gossipd.model.services.catalog import Catalog, Instance
+from gossipd.model.services.catalog import Catalog, SimilarInstances
 from gossipd.model.services.tags import ServiceState
 from gossipd.model.troubles import Trouble
-
-_Key = tuple[str, str, ServiceState]  # A service, a member, and the state of that instance.
 
 
 class ServiceTroubles:
@@ -32,16 +30,17 @@ class ServiceTroubles:
         self._catalog = catalog
         self._readiness = readiness
         self._explanations = explanations
-        self._inputs: tuple[Catalog[Member], Mapping[str, Explanation], bool] | None = None
+        self._inputs: object = None  # What `_troubles` was computed from.
         self._troubles: list[Trouble] = []
-        self._since: dict[_Key, float] = {}
+        self._since: dict[tuple[str, ServiceState], dict[str, float]] = {}  # By service and state, then by member.
         self._event_times: dict[str, float] = {}  # By member, for the events since the troubles were last read.
         self._outage_since: dict[str, float] = {}  # By service, for those of which no instance is up.
         engine.add_listener(self._note_event)
 
     def troubles(self) -> list[Trouble]:
         """Return the current troubles. The caller must not change the list."""
-        catalog = self._catalog_with_unlisted()
+        sees_cluster = not self._readiness.uncertain_reason()
+        catalog = self._catalog_with_unlisted() if sees_cluster else self._catalog.get()
         if catalog.is_empty:
             self._inputs = None
             self._since = {}
@@ -49,23 +48,24 @@ class ServiceTroubles:
             self._event_times = {}
             return []
         explanations = self._explanations()
-        sees_cluster = not self._readiness.uncertain_reason()
-        if self._inputs != (catalog, explanations, sees_cluster):
+        name = self._engine.node.name
+        inputs = catalog.troubled(name), explanations, sees_cluster
+        if self._inputs != inputs:
             self._update_start_times(catalog, sees_cluster)
-            name = self._engine.node.name
             self._troubles = service_troubles(catalog, name, explanations, self._start_of, sees_cluster=sees_cluster)
-            self._inputs = catalog, explanations, sees_cluster
+            self._inputs = inputs
         # An event may arrive after its change has been seen here, and must not date the member's next change.
         self._event_times = {}
         return self._troubles
 
     def _catalog_with_unlisted(self) -> Catalog[Member]:
-        """Return the catalog, with the departed members that are not listed yet in the seconds after a restart."""
+        """Return the catalog, with the members that are not listed yet after a restart if they may show an outage."""
         node = self._engine.node
         unlisted = [] if node.is_adding_members else node.serf.missed_departures.preview(self._engine.clock())
-        if any(map(services_of, unlisted)):
-            return Catalog([*node.members(), *unlisted], services_of)
-        return self._catalog.get()
+        catalog = self._catalog.get()
+        if all(catalog.up(said.service) for member in unlisted for said in services_of(member)):
+            return catalog
+        return Catalog([*node.members(), *unlisted], services_of)
 
     def _note_event(self, event: Event) -> None:
         """Record when members with services change, since the troubles may not be read for several seconds."""
@@ -77,24 +77,26 @@ class ServiceTroubles:
     def _update_start_times(self, catalog: Catalog[Member], sees_cluster: bool) -> None:
         """Keep the start of each outage and of each instance that is not up, and add it for those that are new."""
         now = self._engine.clock()
-        instances = (instance for name in catalog.names_not_all_up() for instance in catalog.instances(name))
-        keys = [_key(instance) for instance in instances if instance.state is not ServiceState.UP]
-        self._since = {key: self._since.get(key, self._event_times.get(key[1], now)) for key in keys}
+        events = self._event_times
+        earlier = self._since
+        self._since = {}
+        for service, instances in catalog.troubled(self._engine.node.name).items():
+            for similar in instances:
+                known = earlier.get((service, similar.state), {})
+                times = self._since.setdefault((service, similar.state), {})
+                times |= {one.name: known.get(one.name, events.get(one.name, now)) for one in similar.members}
         latest_event = max(self._event_times.values(), default=now)
         self._outage_since = {
             name: self._outage_since.get(name, latest_event)
             for name in catalog.names_not_all_up()
-            if sees_cluster and all(instance.state is not ServiceState.UP for instance in catalog.instances(name))
+            if sees_cluster and not catalog.up(name)
         }
 
-    def _start_of(self, instance: Instance[Member]) -> float:
-        """Return when the trouble with an instance began. An outage began only when the last instance was lost."""
-        if has_left(instance):
-            return instance.member.since
-        if instance.state is not ServiceState.DRAINED and instance.service in self._outage_since:
-            return self._outage_since[instance.service]
-        return self._since[_key(instance)]
-
-
-def _key(instance: Instance[Member]) -> _Key:
-    return instance.service, instance.member.name, instance.state
+    def _start_of(self, similar: SimilarInstances[Member]) -> float:
+        """Return when the trouble with some instances began. An outage began only when the last instance was lost."""
+        if has_left(similar):
+            return min(member.since for member in similar.members)
+        if similar.state is not ServiceState.DRAINED and similar.service in self._outage_since:
+            return self._outage_since[similar.service]
+        times = self._since[similar.service, similar.state]
+        return min(times[member.name] for member in similar.members)

@@ -15,8 +15,8 @@ The functions accept the daemon's member records as well as those of the clients
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Container, Hashable, Iterable, Mapping, Sequence
-from functools import cached_property
 from typing import Generic, NamedTuple
 
 from gossipd.model.panic_threshold import GONE, Failure, ListedMember, M, serving_members, without_left_or_displaced
@@ -34,14 +34,14 @@ def service_status(member: ListedMember) -> str:
 
 
 class _Provider(NamedTuple):
-    """A member with its `service_status`."""
+    """A `ListedMember` that does not change."""
 
     name: str
     address: Hashable
     status: str
     since: float | None
     incarnation: int | None
-    stop: None = None
+    stop: str | None = None
 
 
 def _with_service_status(member: ListedMember) -> ListedMember:
@@ -59,15 +59,22 @@ def possibly_running(members: Sequence[M], everyone: Iterable[M]) -> list[M]:
 
 
 def serving_providers(
-    members: Sequence[M], everyone: Sequence[M], before: Mapping[str, Failure], now: float, in_file: Container[str]
+    members: Sequence[M],
+    everyone: Sequence[ListedMember],
+    before: Mapping[str, Failure],
+    now: float,
+    in_file: Container[str],
+    others_alive: int = 0,
 ) -> tuple[list[M], dict[str, Failure]]:
     """Do the same as `serving_members` for the members with one service."""
-    serving, after = serving_members(members, everyone, before, now, in_file)
+    serving, after = serving_members(members, everyone, before, now, in_file, others_alive)
     stopped = {member.name for member in members if member.status == "left" and member.stop == StopKind.DAEMON}
     if not stopped:
         return serving, after
     # This is a separate pass, because a stop is no sign of a fault in the network, and must keep no failed member.
-    kept, failures = serving_members([*map(_with_service_status, members)], everyone, before, now, in_file)
+    kept, failures = serving_members(
+        [*map(_with_service_status, members)], everyone, before, now, in_file, others_alive
+    )
     names = {member.name for member in serving} | stopped.intersection(member.name for member in kept)
     after |= {name: failure for name, failure in failures.items() if name in stopped}
     return [member for member in members if member.name in names], after
@@ -88,6 +95,16 @@ class Instance(Generic[M]):
             self.reason = ""
 
 
+class SimilarInstances(Instance[M]):
+    """The first of the instances that differ only in member and port. `members` has all of theirs, sorted by name."""
+
+    __slots__ = ("members",)
+
+    def __init__(self, member: M, announcement: Announcement, used: bool) -> None:
+        super().__init__(member, announcement, used)
+        self.members: list[M] = []
+
+
 History = dict[str, dict[str, Failure]]
 """The state of the panic threshold for each service that has failed members, as a generated file keeps it."""
 
@@ -104,14 +121,74 @@ def instances_of(providers: Sequence[tuple[M, Announcement]], serving: Iterable[
     """
     listed = sorted((pair for pair in providers if service_status(pair[0]) in _LISTED), key=lambda pair: pair[0].name)
     is_any_up = any(service_status(member) == "alive" and said.state is ServiceState.UP for member, said in listed)
-    names = {member.name for member in serving if member.status != "left" or not is_any_up}
-    usable = (ServiceState.UP,) if is_any_up else (ServiceState.UP, ServiceState.DOWN)
-    instances = (Instance(member, said, member.name in names and said.state in usable) for member, said in listed)
-    return [instance for instance in instances if instance.used or instance.member.status in _LISTED]
+    names = {member.name for member in serving}
+    instances = (
+        Instance(member, said, member.name in names and _is_usable(member, said, is_any_up)) for member, said in listed
+    )
+    return list(filter(_is_listed, instances))
+
+
+def _is_listed(instance: Instance[M]) -> bool:
+    return instance.used or instance.member.status in _LISTED
+
+
+def _is_usable(member: ListedMember, said: Announcement, is_any_up: bool) -> bool:
+    """Return True if an instance is used, provided that its member is alive or kept by the panic threshold."""
+    if is_any_up:
+        return said.state is ServiceState.UP and member.status != "left"
+    return said.state is not ServiceState.DRAINED
+
+
+class Used:
+    """The used instances of a service, by member.
+
+    `live` is a view that follows the catalog. If a change affects other members' instances, there is a new object.
+    """
+
+    def __init__(self, live: Mapping[str, Announcement], kept: Mapping[str, Announcement]) -> None:
+        self.live = live
+        self.kept = kept  # Those of departed members.
+
+    def __contains__(self, name: str) -> bool:
+        return name in self.live or name in self.kept
+
+    def port(self, name: str) -> int:
+        return (self.live.get(name) or self.kept[name]).port
+
+
+class _Service:
+    """What each member announces about one service, in groups that the rules treat alike."""
+
+    def __init__(self) -> None:
+        self.up: dict[str, Announcement] = {}
+        self.down: dict[str, Announcement] = {}
+        self.drained: dict[str, Announcement] = {}
+        self.departed: dict[str, Announcement] = {}  # Members whose `service_status` is not "alive", in any state.
+        self.live = {ServiceState.UP: self.up, ServiceState.DOWN: self.down, ServiceState.DRAINED: self.drained}
+        self.used = Used(self.up, {})
+        self.used_for: tuple[int, bool] | None = None  # What `used` assumes about the live members. None if outdated.
+
+    @property
+    def is_all_up(self) -> bool:
+        return not (self.down or self.drained or self.departed)
+
+    def announced(self) -> dict[str, Announcement]:
+        return {**self.up, **self.down, **self.drained, **self.departed}
+
+    def group_to_change(self, status: str, said: Announcement) -> dict[str, Announcement]:
+        """Return the group for an instance whose member has this `service_status`, and discard what depends on it."""
+        if status == "alive":
+            return self.live[said.state]
+        self.used_for = None
+        return self.departed
 
 
 class Catalog(Generic[M]):
-    """The services in one version of the member list. The instances of a service are computed on first use."""
+    """The services in a member list. The cost of an update depends on the members that change, and not on the others.
+
+    Live instances are used or not as a group, and the panic threshold needs only their number. Only the departed
+    members of a service are therefore examined one by one, on first use after a change that can affect them.
+    """
 
     def __init__(
         self,
@@ -122,23 +199,24 @@ class Catalog(Generic[M]):
     ) -> None:
         """`members` is the whole cluster, and `services_of` returns what a member announces.
 
-        The catalog updates `history`, which successive catalogs share, and which needs `now` on the clock of the
-        members' `since`. Without it, failed members are treated as for a new file.
+        The catalog updates `history`, which needs `now` on the clock of the members' `since`. Without it, members that
+        have already failed are treated as for a new file.
         """
-        # Each service has two parallel lists, because a tuple for each instance would take five times as long.
-        self._providers: dict[str, tuple[list[M], list[Announcement]]] = {}
-        for member in members:
-            for announcement in services_of(member):
-                lists = self._providers.get(announcement.service)
-                if lists is None:
-                    lists = self._providers[announcement.service] = [], []
-                lists[0].append(member)
-                lists[1].append(announcement)
-        self._members = members if self._providers else ()
-        self._instances: dict[str, list[Instance[M]]] = {}
+        # These receive the name of each member that an update affects, with its earlier and its new services.
+        self.listeners: list[Callable[[str, Sequence[Announcement]], None]] = []
+        self._services_of = services_of
+        self._members: dict[str, M] = {}
+        self._indexed: dict[str, _Provider] = {}  # The daemon's records change before the catalog is updated.
+        self._announced: dict[str, tuple[Announcement, ...]] = {}
+        self._services: dict[str, _Service] = {}
+        self._live_at: Counter[Hashable] = Counter()
+        self._failed_at: dict[Hashable, dict[str, M]] = {}
+        self._troubled: dict[str, dict[str, list[SimilarInstances[M]]]] = {}
         self._now = now
         self._history = {} if history is None else history
-        for service in [service for service in self._history if service not in self._providers]:
+        for member in members:
+            self._add(member)
+        for service in [service for service in self._history if service not in self._services]:
             del self._history[service]
 
     @classmethod
@@ -146,65 +224,171 @@ class Catalog(Generic[M]):
         """Return the catalog of members whose tags `tags_of` returns."""
         return cls(members, lambda member: announcements(tags_of(member)))
 
+    # Changing
+
+    def update(self, changes: Mapping[str, M | None], now: float) -> None:
+        """Take over all members that have changed since the last update, by name. None removes a member."""
+        self._now = now
+        records = (one for name, member in changes.items() for one in (self._indexed.get(name), member) if one)
+        was_taken = {one.address: one.address in self._live_at for one in records}
+        affected = {name: self._replace(name, member) for name, member in changes.items()}
+        for address in was_taken:
+            if was_taken[address] != (address in self._live_at):
+                for name, member in list(self._failed_at.get(address, {}).items()):
+                    if name not in affected:
+                        affected[name] = self._replace(name, member)
+        for service in dict.fromkeys(said.service for announced in affected.values() for said in announced):
+            self._troubled = {}
+            if self._services[service].is_all_up and not self._services[service].up:
+                del self._services[service]
+                self._history.pop(service, None)
+        for listener in self.listeners:
+            for name, announced in affected.items():
+                listener(name, announced)
+
+    def _replace(self, name: str, member: M | None) -> tuple[Announcement, ...]:
+        """Index a member anew, and return its earlier and its new announcements."""
+        earlier = self._remove(name) if name in self._members else ()
+        return earlier + self._add(member) if member else earlier
+
+    def _add(self, member: M) -> tuple[Announcement, ...]:
+        name = member.name
+        status = service_status(member)
+        announced = self._announced[name] = tuple(self._services_of(member))
+        self._members[name] = member
+        self._indexed[name] = _Provider(
+            name, member.address, member.status, member.since, member.incarnation, member.stop
+        )
+        if member.status not in GONE:
+            self._live_at[member.address] += 1
+        elif status == "failed":
+            self._failed_at.setdefault(member.address, {})[name] = member
+        for said in announced:
+            if said.service not in self._services:
+                self._services[said.service] = _Service()
+            self._services[said.service].group_to_change(status, said)[name] = said
+        return announced
+
+    def _remove(self, name: str) -> tuple[Announcement, ...]:
+        del self._members[name]
+        member = self._indexed.pop(name)
+        status = service_status(member)
+        if member.status not in GONE:
+            self._live_at[member.address] -= 1
+            if not self._live_at[member.address]:
+                del self._live_at[member.address]
+        elif status == "failed":
+            del self._failed_at[member.address][name]
+            if not self._failed_at[member.address]:
+                del self._failed_at[member.address]
+        for said in self._announced[name]:
+            del self._services[said.service].group_to_change(status, said)[name]
+        return self._announced.pop(name)
+
+    # Reading without a pass over the instances that are up
+
     @property
     def is_empty(self) -> bool:
         """True if no member has the tag of a service, not even one that has left."""
-        return not self._providers
+        return not self._services
 
     def __contains__(self, service: str) -> bool:
-        """Return True if any member announces this service, even one that has left. This computes no instances."""
-        return service in self._providers
+        """Return True if any member announces this service, even one that has left."""
+        return service in self._services
+
+    def running(self, name: str) -> M | None:
+        """Return the member with this name if it is `possibly_running`."""
+        member = self._indexed.get(name)
+        return self._members[name] if member and possibly_running([member], self._successors([member])) else None
 
     def names(self) -> list[str]:
         """Return the names of the services that have instances, sorted."""
-        return sorted(filter(self.instances, self._providers))
+        return sorted(filter(self.has_instances, self._services))
 
     def names_not_all_up(self) -> list[str]:
-        """Return the services that some member announces but does not serve, sorted. This computes no instances."""
-        return sorted(
-            name
-            for name, (members, announced) in self._providers.items()
-            if any(member.status != "alive" for member in members)
-            or any(said.state is not ServiceState.UP for said in announced)
-        )
+        """Return the services that some member announces but does not serve, sorted."""
+        return sorted(name for name, groups in self._services.items() if not groups.is_all_up)
 
-    def providers(self, service: str) -> list[M]:
-        """Return the members that announce a service, whatever their status."""
-        return self._providers[service][0] if service in self._providers else []
+    def has_instances(self, service: str) -> bool:
+        """Return True if an announced service has any `instances`."""
+        groups = self._services[service]
+        rest = (self._indexed[name] for group in (groups.drained, groups.departed) for name in group)
+        return bool(groups.up or groups.down or self.used(service).kept) or any(one.status in _LISTED for one in rest)
 
-    def last_instances(self, service: str) -> list[Instance[M]]:
-        """Return the `instances` of an announced service or, if all its members have left, theirs as FAILED."""
-        if instances := self.instances(service):
-            return instances
-        former = (Instance(member, said, used=False) for member, said in zip(*self._providers[service], strict=True))
-        return sorted(former, key=lambda instance: instance.member.name)
+    def up(self, service: str) -> Collection[str]:
+        """Return the names of the live members on which a service is up."""
+        return self._services[service].up if service in self._services else ()
 
-    def instances(self, service: str) -> list[Instance[M]]:
-        """Return the instances of a service, sorted by member, or [] if there is no such service.
+    def used(self, service: str) -> Used:
+        """Return the used instances of an announced service."""
+        groups = self._services[service]
+        # Further live members make no difference once the departed ones cannot outnumber them.
+        inputs = min(len(groups.up) + len(groups.down), len(groups.departed)), bool(groups.up)
+        if groups.used_for != inputs:
+            live = groups.up or groups.down
+            kept = self._kept(service, *inputs)
+            if live is not groups.used.live or kept != groups.used.kept:
+                groups.used = Used(live, kept)
+            groups.used_for = inputs
+        return groups.used
 
-        Each call returns the same list, which the caller must not change.
-        """
-        if service not in self._providers:
-            return []
-        if service not in self._instances:
-            providers = list(zip(*self._providers[service], strict=True))
-            self._instances[service] = instances_of(providers, self._serving(service, undrained(providers)))
-        return self._instances[service]
-
-    @cached_property
-    def _live_by_address(self) -> dict[Hashable, M]:
-        return {member.address: member for member in self._members if member.status not in GONE}
-
-    def _serving(self, service: str, members: list[M]) -> list[M]:
-        """Return those of a service's `members` that the panic threshold keeps.
+    def _kept(self, service: str, alive_count: int, is_any_up: bool) -> dict[str, Announcement]:
+        """Return the used instances of departed members, and update the history of the panic threshold.
 
         Members that failed while the daemon was down count as listed, which keeps them while no other one is alive.
         """
+        departed = self._services[service].departed
+        members = undrained((self._indexed[name], said) for name, said in departed.items())
         failed = [member for member in members if service_status(member) == "failed"]
         before = self._history.pop(service, {})
         if not failed:
-            return members
-        successors = [self._live_by_address[one.address] for one in failed if one.address in self._live_by_address]
+            return {}
         from_snapshot = {member.name for member in failed if member.incarnation == 0}
-        serving, self._history[service] = serving_providers(members, successors, before, self._now, from_snapshot)
-        return serving
+        serving, self._history[service] = serving_providers(
+            members, self._successors(failed), before, self._now, from_snapshot, alive_count
+        )
+        kept = ((member, departed[member.name]) for member in serving if service_status(member) == "failed")
+        return {member.name: said for member, said in kept if _is_usable(member, said, is_any_up)}
+
+    def _successors(self, members: Iterable[_Provider]) -> list[_Provider]:
+        """Return a stand-in for the live member at each address that one has taken over from these members."""
+        return [one._replace(status="alive") for one in members if one.status in GONE and one.address in self._live_at]
+
+    def troubled(self, apart: str) -> dict[str, list[SimilarInstances[M]]]:
+        """Return the instances of each service that may be worth a report. That of `apart` is not grouped.
+
+        While one is up, these are the others on live members. Otherwise they are all `instances` or, if all members
+        have left, theirs as FAILED. The result is the same object until a service changes.
+        """
+        if apart not in self._troubled:
+            self._troubled[apart] = {name: self._troubled_of(name, apart) for name in self.names_not_all_up()}
+        return self._troubled[apart]
+
+    def _troubled_of(self, service: str, apart: str) -> list[SimilarInstances[M]]:
+        groups = self._services[service]
+        used = self.used(service)
+        announced = groups.down | groups.drained if groups.up else groups.announced()
+        by_kind: dict[Hashable, SimilarInstances[M]] = {}
+        for name in sorted(announced):
+            member = self._members[name]
+            said = announced[name]
+            kind = said.state, said.reason, member.status, name in groups.departed, name in used.kept, name == apart
+            if (similar := by_kind.get(kind)) is None:
+                similar = by_kind[kind] = SimilarInstances(member, said, name in used)
+            similar.members.append(member)
+        listed = list(filter(_is_listed, by_kind.values()))
+        return listed if listed or groups.up else list(by_kind.values())
+
+    # Reading all instances of a service
+
+    def providers(self, service: str) -> list[M]:
+        """Return the members that announce a service, whatever their status."""
+        return [self._members[name] for name in self._services[service].announced()] if service in self else []
+
+    def instances(self, service: str) -> list[Instance[M]]:
+        """Return the instances of a service, sorted by member, or [] if there is no such service."""
+        if service not in self._services:
+            return []
+        used = self.used(service)
+        announced = sorted(self._services[service].announced().items())
+        return list(filter(_is_listed, (Instance(self._members[name], said, name in used) for name, said in announced)))

@@ -20,6 +20,7 @@ ONCE_PREFIX = "once:"
 DRAIN_ALL = "drain"
 DRAIN_PREFIX = "drain:"
 YES = "yes"
+STATE_PREFIXES = SERVICE_PREFIX, DRAIN_ALL  # `announcements` reads only the tags that begin with one of these.
 
 NAME_LENGTH_MAX = 32
 """The length limit for the name of a service, and for the `once` name of a handler."""

@@ -16,7 +16,7 @@ class Cluster:
     """Replaces the engine, its node and `ViewReadiness`."""
 
     def __init__(self, *members: Member, not_ready: str = "") -> None:
-        self.node = self.serf = self.missed_departures = self
+        self.node = self.serf = self.roster = self.missed_departures = self
         self.name = "me"
         self.clock = trio.current_time
         self.guard = Guard()
@@ -25,26 +25,33 @@ class Cluster:
         self.has_address = trio.Event()
         self.has_address.set()
         self.members_version = 0
-        self.departures = ()
+        self.member_listeners = []
         self.is_adding_members = False
         self.not_ready = not_ready
         self.missing: list[Member] = []
         self.doubtful: list[Member] = []
+        self._members = {member.name: member for member in members}
         self.catalog = CurrentCatalog(self)
-        self._members = list(members)
 
     def add(self, *members: Member) -> None:
-        self._members += members
+        """Add or replace members."""
         self.members_version += 1
+        for member in members:
+            self._members[member.name] = member
+            for listener in self.member_listeners:
+                listener(member.name)
 
     def add_listener(self, listener: object) -> None:
         """Accept a listener. This cluster has no events."""
 
+    def preview(self, now: float, is_wanted: object = None) -> list[Member]:
+        return []
+
     def members(self) -> list[Member]:
-        return list(self._members)
+        return list(self._members.values())
 
     def member(self, name: str) -> Member | None:
-        return next((member for member in self._members if member.name == name), None)
+        return self._members.get(name)
 
     def doubtful_failures(self, now: float) -> list[Member]:
         return self.doubtful

@@ -9,7 +9,6 @@ import time
 from contextlib import asynccontextmanager
 from functools import partial
 from random import Random
-from types import SimpleNamespace
 
 import pytest
 import trio
@@ -346,23 +345,6 @@ def test_a_restart_resumes_the_state_in_the_snapshot_unless_the_machine_has_boot
     assert initial() == "80"
     (tmp_path / "container").mkdir()
     assert initial() == "80:down:starting"
-
-
-def test_rebuilding_the_catalog_takes_a_bounded_share_of_the_time(monkeypatch):
-    cpu_times = iter([0.0, 0.1, 0.1, 0.1])
-    monkeypatch.setattr(catalog, "thread_time", lambda: next(cpu_times))
-    engine = SimpleNamespace(
-        node=SimpleNamespace(members=list, departures=(), members_version=1, doubtful_failures=lambda now: []), now=0.0
-    )
-    engine.clock = lambda: engine.now
-    engine.add_listener = lambda listener: None
-    current = catalog.CurrentCatalog(engine)
-    first = current.get()
-    engine.node.members_version = 2
-    engine.now = 0.1 / catalog.REBUILD_SHARE - 0.01
-    assert current.get() is first
-    engine.now += 0.02
-    assert current.get() is not first and current.get() is current.get()
 
 
 @pytest.mark.parametrize("knows_addresses", [True, False])

@@ -96,7 +96,7 @@ def test_a_service_whose_members_have_all_left_does_not_exist():
 def test_one_instance_is_enough_to_list_a_service_and_one_failure_to_doubt_it():
     catalog = catalog_of(member(1, UP, "left"), member(2, UP))
     assert (catalog.names(), catalog.names_not_all_up()) == (["web"], ["web"])
-    assert catalog.instances("web") is catalog.instances("web")
+    assert catalog.troubled("m1") is catalog.troubled("m1")
     assert catalog_of(member(1, UP, "failed"), member(2, UP)).names_not_all_up() == ["web"]
 
 

@@ -1,0 +1,104 @@
+"""The records of one service, kept in the order of their hosts' ranks while instances come and go."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterator
+from functools import cache
+from operator import attrgetter
+
+from gossipd.core.dns.hosts import Host, Hosts
+from gossipd.core.dns.messages import AAAA, SRV, SRV_FIELDS, A, Name, RecordBody
+from gossipd.model.services.catalog import Used
+
+# All instances are equal.
+_PRIORITY = 1
+_WEIGHT = 1
+
+_IP = attrgetter("address.data")
+
+
+class ServiceRecords:
+    """Follows the instances in `used`. The owner adds the members that change to `outdated`, and calls `update`."""
+
+    def __init__(self, hosts: Hosts, used: Used) -> None:
+        self.used = used
+        self.outdated: dict[str, None] = {}
+        self.addresses: dict[int, list[RecordBody]] = {A: [], AAAA: []}  # Each has the rank of its first host.
+        self._hosts = hosts
+        self._by_member = {name: hosts.by_member[name] for name in (*used.live, *used.kept)}
+        self._ranked = sorted(self._by_member.values())
+        # A list for each address would be simpler, but would lengthen the pauses of the garbage collector.
+        self._by_ip = sorted(self._ranked, key=_IP)
+        self._first_at: dict[bytes, Host] = {}
+        for host in self._ranked:
+            if self._first_at.setdefault(host.address.data, host) is host:
+                self.addresses[host.address.type].append(host.address)
+
+    def update(self) -> None:
+        for name in self.outdated:
+            if name in self._by_member:
+                self._place(self._by_member.pop(name), is_used=False)
+            if name in self.used:
+                self._by_member[name] = self._hosts.by_member[name]
+                self._place(self._by_member[name], is_used=True)
+        self.outdated.clear()
+
+    def _place(self, host: Host, is_used: bool) -> None:
+        """Insert a host into the sorted lists, or remove it from them."""
+        addresses = self.addresses[host.address.type]
+        ip = host.address.data
+        if ip in self._first_at:
+            del addresses[bisect_left(addresses, self._first_at[ip], key=self._first_host)]
+            del self._first_at[ip]
+        for hosts, span in ((self._ranked, range(len(self._ranked))), (self._by_ip, self._span_of(ip))):
+            index = bisect_left(hosts, host, span.start, span.stop)
+            if is_used:
+                hosts.insert(index, host)
+            else:
+                del hosts[index]
+        if span := self._span_of(ip):
+            self._first_at[ip] = self._by_ip[span.start]
+            insort(addresses, host.address, key=self._first_host)
+
+    def _first_host(self, address: RecordBody) -> Host:
+        return self._first_at[address.data]
+
+    def _span_of(self, ip: bytes) -> range:
+        """Return the indexes in `_by_ip` of the hosts with this address."""
+        return range(bisect_left(self._by_ip, ip, key=_IP), bisect_right(self._by_ip, ip, key=_IP))
+
+    def locations(self) -> Iterator[tuple[RecordBody, list[RecordBody]]]:
+        """Yield each SRV record with the addresses of its target. A change of any member invalidates the iterator."""
+        addresses_of = cache(self._hosts.addresses)
+        ports_at = cache(lambda ip: {self.used.port(self._by_ip[index].name) for index in self._span_of(ip)})
+        seen: set[tuple[Name, int]] = set()
+        for host in self._ranked:
+            labels = host.labels
+            port = self.used.port(host.name)
+            if (labels, port) in seen:
+                continue
+            addresses = addresses_of(labels)
+            # If several members share the name, clients may connect to any of them.
+            if not addresses or any(one is not host.address and port not in ports_at(one.data) for one in addresses):
+                labels = host.address_labels
+                addresses = [host.address]
+            if (labels, port) not in seen:
+                seen.add((labels, port))
+                yield RecordBody(SRV, SRV_FIELDS.pack(_PRIORITY, _WEIGHT, port), labels + self._hosts.zone), addresses
+
+
+class Locations:
+    """The SRV records of a service. Each is built when an answer first has room for it."""
+
+    def __init__(self, records: ServiceRecords) -> None:
+        self.target_addresses: dict[Name, list[RecordBody]] = {}
+        self._built: list[RecordBody] = []
+        self._rest = records.locations()
+
+    def __iter__(self) -> Iterator[RecordBody]:
+        yield from self._built
+        for record, addresses in self._rest:
+            self._built.append(record)
+            self.target_addresses[record.target] = addresses
+            yield record
