@@ -106,7 +106,10 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
             "Rejoin the members in the snapshot even after this node has left the cluster permanently.",
         ),
         "flush_interval": _serf(
-            "snapshot_flush_s", _INTERVAL, "The longest delay before a change is written to the snapshot."
+            "snapshot_flush_s",
+            _INTERVAL,
+            "The longest delay before a change is written to the snapshot. The clocks alone may wait 30 seconds "
+            "longer, and new tags of other live members one second longer for each full 8 kB of the file.",
         ),
         "recovery_interval": _serf("snapshot_recovery_s", _INTERVAL, "The delay before a failed write is retried."),
     },

@@ -26,6 +26,7 @@ from tests.sim.histories.steps import draw_history
 from tests.sim.run import Settings
 from tests.sim.scenarios import play
 from tests.sim.test_scenarios import passing_run
+from tests.support.serf import replay
 
 SEEDS = range(1, 151)
 
@@ -213,6 +214,20 @@ def test_a_known_fault_is_fixed_and_the_checker_notices_its_return(monkeypatch, 
 )
 def test_a_history_ends_right(history):
     assert check_history(history)["2 runs once"] >= 2
+
+
+@pytest.mark.parametrize("mode", ["wait 0", "delay_tags"])
+@pytest.mark.parametrize(
+    "crash", ["kill a; start a", "cut a b c; wait 5; start a c; wait 20; start b", "kill a; stop b; wait 5; start a"]
+)
+def test_a_crash_with_unsaved_tags_of_peers_ends_right(mode, crash):
+    world = checker.new_world(1)
+    fleet = Fleet(world)
+    for step in (mode, "new a b c", "wait 12", "drain b", "service c", "wait 3"):
+        fleet.apply(step)
+    knowing = [name for name in "abc" if b"drain" in replay(world.hosts[name].disk).tags["b"]]
+    assert "b" in knowing and ("a" in knowing) == (mode != "delay_tags")
+    assert checker.play_steps(fleet, crash)["3 files"]
 
 
 # Random histories found these. Most depend on the timing that their seed gives them.

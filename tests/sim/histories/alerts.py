@@ -82,7 +82,6 @@ class AlertFleet(Fleet):
         self._channels[machine] = channel
 
     def _tick(self, machine):
-        self._processes[machine.name].save_if_due()
         self._channels[machine].tick()
 
     def mail(self, *names):
@@ -126,9 +125,10 @@ class AlertFleet(Fleet):
 def draw_alert_history(seed):
     """Return an ordinary history with longer waits, and with more failures of services and of the channel."""
     rng = Random(f"{seed}/alerts")
-    ordinary = draw_history(seed)[:STEPS_MAX]
+    history = draw_history(seed)
+    steps = [history.pop(0)] if history[0] == "delay_tags" else []
+    ordinary = history[:STEPS_MAX]
     names = ordinary[0].split()[1:]
-    steps = []
     for step in ordinary:
         kind = step.split()[0]
         if kind in ("event", "query", "tag"):

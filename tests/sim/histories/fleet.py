@@ -35,6 +35,8 @@ class Fleet:
         self._numbers = count(1)
         self._next_tick = SAVE_S
         self._next_lookup = 0.0
+        self._delays_tags = False
+        self._peer_tags_versions: dict[Process, int] = {}
         self.promises = Promises(world, self._model, self._processes)
         world.listeners.append(self._on_event)
 
@@ -321,6 +323,7 @@ class Fleet:
             world.run_until(max(world.now, self._next_tick))
             self._next_tick = world.now + SAVE_S
             for machine in self._model.running():
+                self._save_if_due(self._processes[machine.name])
                 self._tick(machine)
             if world.now >= self._next_lookup:
                 self._next_lookup = world.now + LOOKUP_S
@@ -329,8 +332,18 @@ class Fleet:
         world.run_until(end)
 
     def _tick(self, machine: Machine) -> None:
-        self._processes[machine.name].save_if_due()
         self._processes[machine.name].render()
+
+    def delay_tags(self) -> None:
+        """From now on, save the tags of peers as a large cluster does: with other changes, or after half a minute."""
+        self._delays_tags = True
+
+    def _save_if_due(self, process: Process) -> None:
+        version = process.node.serf.snapshot.peer_tags_version
+        if not self._delays_tags and version != self._peer_tags_versions.get(process, 0):
+            self._peer_tags_versions[process] = version
+            process.save()
+        process.save_if_due()
 
     def skip(self, hours: str | float) -> None:
         """Let hours pass. All processes are frozen meanwhile, because simulating their probes would take too long."""

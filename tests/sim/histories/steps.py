@@ -78,4 +78,5 @@ def draw_history(seed: int) -> list[str]:
     steps += [f"start {name}" for name in down if rng.random() < 0.5]
     if rng.random() < 0.2:
         steps += ["calm", rng.choice(("week", "week restarting"))]
-    return [step.replace("stop", rng.choice(STOPS)) for step in steps if step != "wait 0"]
+    steps = [step.replace("stop", rng.choice(STOPS)) for step in steps if step != "wait 0"]
+    return ["delay_tags", *steps] if rng.random() < 0.5 else steps
