@@ -16,9 +16,10 @@ from gossipd.ctl.commands.render.service import providers_of, used_instances
 from gossipd.daemon.dns.view import CurrentZones
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.rpc.records import member_record
-from gossipd.daemon.services.catalog import CurrentCatalog
+from gossipd.daemon.services.catalog import CurrentCatalog, services_of
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.daemon.state.snapshot import CLOCKS_S
+from gossipd.model.services.catalog import Catalog
 from gossipd.model.troubles import traits_of
 from tests.sim.host import Host
 from tests.sim.recorders import write_snapshot
@@ -44,7 +45,7 @@ class Process:
         serf = self.node.serf
         self._announcer = Announcer(serf.local_node, self.node.member_count, serf.update_rate.is_busy, world.rng)
         self._readiness = ViewReadiness(self, self.node.may_have_cluster)
-        catalog = CurrentCatalog(self)
+        catalog = self._catalog = CurrentCatalog(self)
         self._zones = CurrentZones(self, catalog, self._readiness, DnsSection(domain="test"))
         self._services = ServiceTroubles(self, catalog, self._readiness, dict)
         self._saved_version = 0
@@ -95,6 +96,13 @@ class Process:
     def in_dns(self, service: str) -> list[str]:
         entry = self._zones.get().find((service.encode(), b"service", b"test"))
         return [unpack_ip(record.data) for record in entry.records.get(A, ())]
+
+    def outdated_services(self) -> list[str]:
+        """Return the services whose live instances differ between the catalog and one that is built anew."""
+        if self.node.doubtful_failures(self.clock()):
+            return []
+        followed, fresh = self._catalog.get(), Catalog(self.node.members(), services_of)
+        return [service for service in self.files if {*followed.up(service)} != {*fresh.up(service)}]
 
     def troubles(self) -> list:
         """Return the troubles of the cluster and of services that make `gossipctl status` fail."""

@@ -253,6 +253,9 @@ class Promises:
 
     def _check_instances(self, stable_s: dict[tuple[Machine, Machine], float]) -> None:
         """Check each observer's view of an instance that has been reachable and unchanged for this long."""
+        for name in dict.fromkeys(observer.name for observer, _ in stable_s):
+            outdated = self._processes[name].outdated_services()
+            self._expect("3 DNS", not outdated, f"the catalog of {name} has missed a change of {outdated}")
         for promise, due_s, read in ("3 files", FILE_S, Process.in_file), ("3 DNS", DNS_S, Process.in_dns):
             views = {}
             for (observer, machine), seconds in stable_s.items():
