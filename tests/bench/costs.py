@@ -126,13 +126,17 @@ def check_cpu_s(handlers: int = 0, drop_ins: bool = False) -> float:
 
 async def _run_checks(launcher: ServiceLauncher, pid: int) -> float:
     check = Service("own", 80, run="true").script
-    cpu_clock = (~pid << 3) | 2  # This is what clock_getcpuclockid(3) returns on Linux. /proc counts only whole ticks.
     await launcher.accept_settings()
     batches = []
     for _ in range(REPEATS):
-        started = time.clock_gettime(cpu_clock)
+        started = cpu_s(pid)
         for _ in range(CHECKS):
             finish = await launcher.start(check, {b"SERF_EVENT": b"check"}, b"")
             assert (await finish(check.timeout_s, lambda: None)).succeeded
-        batches.append(time.clock_gettime(cpu_clock) - started)
+        batches.append(cpu_s(pid) - started)
     return min(batches) / CHECKS
+
+
+def cpu_s(pid: int) -> float:
+    """Return the CPU time of a process. /proc counts only whole ticks."""
+    return time.clock_gettime(~pid << 3 | 2)  # This is what clock_getcpuclockid(3) returns on Linux.

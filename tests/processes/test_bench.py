@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.bench import large, outages, outputs
+from tests.bench import large, outages, outputs, scale
 from tests.bench.__main__ import FLEET_ROWS, ROWS, table
 from tests.bench.page import END, page_of, with_results
 from tests.support.processes import ROOT
@@ -152,7 +152,7 @@ def test_new_results_replace_only_their_own_part_of_the_page():
         with_results(page, "d", "new\n")
 
 
-@pytest.mark.parametrize("name", ["bench", "fleet", "simulated", "outputs", "lifeguard", "large"])
+@pytest.mark.parametrize("name", ["bench", "fleet", "simulated", "outputs", "lifeguard", "large", "scale"])
 def test_the_page_has_a_place_for_each_table(name):
     assert "\nnew results\n" in with_results(page_of(name).read_text(), name, "new results")
 
@@ -170,3 +170,9 @@ def test_the_benchmark_of_a_large_cluster_sees_only_whole_lists(monkeypatch):
 def test_the_benchmark_of_long_outputs_meets_its_targets_in_a_small_cluster(name):
     row = outputs.measure(outputs.CASES[name], 40)
     assert outputs.MISSED not in "".join(row), row
+
+
+@pytest.mark.slow
+def test_the_benchmark_of_changes_sees_them_in_dns_and_goes_through_all_phases():
+    assert scale.change_cpu_s(300, changes=4) > 0
+    assert len(scale.longest_pauses(300, phase_s=0.5)) == 5

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from math import inf
 
 import pytest
@@ -10,6 +9,7 @@ import pytest
 from gossipd.core.swim.broadcasts import SENDERS_MAX, WAITING_SHARE, BroadcastQueue
 from gossipd.core.swim.table import DEAD
 from gossipd.core.wire.messages import User
+from tests.support.operations import lines_run
 from tests.support.swim import Bench
 
 ANN, BEA, CAL, DAN = [(f"192.0.2.{number}", 7946) for number in range(1, 5)]
@@ -191,19 +191,6 @@ def test_an_operation_runs_as_many_lines_in_a_deep_queue_as_in_a_shallow_one(ope
         queue = BroadcastQueue(lambda: 4, DELAYS_S, lambda: 3)
         for number in range(depth):
             queue.add(b"%04d" % number, 0.0, eager=number % 2 == 1)
-        events = []
-
-        def trace(frame, event, argument):
-            if frame.f_globals.get("__name__") == BroadcastQueue.__module__:
-                events.append(event)
-            return trace
-
-        previous = sys.gettrace()
-        sys.settrace(trace)
-        try:
-            OPERATIONS[operation](queue)
-        finally:
-            sys.settrace(previous)
-        return events.count("line")
+        return lines_run(OPERATIONS[operation], queue)
 
     assert count_lines(5000) == count_lines(500) > 0
