@@ -106,6 +106,7 @@ class MemberStates:
         self.probe_history = ProbeHistory()
         self.suspicions: dict[str, Suspicion] = {}
         self.incarnation = 0  # The local node's incarnation.
+        self.refuted_at = -math.inf  # When the local node last refuted a suspect or dead message.
         self.leaving = False
         # A driver whose socket is bound to all of the machine's addresses replaces this.
         self.listens_at: Callable[[Address], bool] = lambda address: address == self.local.address
@@ -545,6 +546,7 @@ class MemberStates:
         self.change_health(+1)
         out.append(self._refutation_notice(claim))
         if not isinstance(claim, Alive):
+            self.refuted_at = now
             self.on_was_unreachable(now)
         self._broadcast(self.local, encode(self.own_alive()), now, source=None)
 

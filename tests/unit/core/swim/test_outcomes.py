@@ -40,14 +40,14 @@ def test_each_probe_interval_asks_about_the_oldest_suspicions_only():
     assert sorted(question.node for question in questions) == sorted(names[:ASKED_MAX])
 
 
-def responses(outcome, *, incarnation=2, now=0.5, source=None, **settings):
-    """Apply `outcome` at time 0, and return the responses to a question about bea."""
+def responses(outcome, *, incarnation=2, now=0.5, source=None, refuted=None, **settings):
+    """Apply `outcome` and the claim `refuted` at time 0, and return the responses to a question about bea."""
     bench = Bench(**settings)
     _, cal = bench.add("bea", "cal")
     bench.states.on_suspect(Suspect(2, "bea", "cal"), None, 0.0, bench.out)
-    if outcome is not None:
-        apply = bench.states.on_dead if isinstance(outcome, Dead) else bench.states.on_alive
-        apply(outcome, None, 0.0, bench.out)
+    for claim in filter(None, (outcome, refuted)):
+        apply = bench.states.on_dead if isinstance(claim, Dead) else bench.states.on_alive
+        apply(claim, None, 0.0, bench.out)
     bench.clear_broadcasts()
     bench.memberlist.outcomes.respond(Suspect(incarnation, "bea", "cal"), source or cal.address, now, bench.out)
     assert all(to == cal.address for to, _ in bench.packets())
@@ -74,6 +74,20 @@ def test_the_response_is_the_death_the_leave_or_the_refutation(outcome, expected
 )
 def test_fresh_outcomes_newer_suspicions_and_strangers_get_no_response(outcome, case):
     assert responses(outcome, **case) == []
+
+
+@pytest.mark.parametrize(
+    ("refuted", "outcome", "now", "count"),
+    [
+        (Dead(1, "me", "cal"), Dead(2, "bea", "cal"), 3.99, 0),
+        (Dead(1, "me", "cal"), Dead(2, "bea", "cal"), 4.0, 1),
+        (Dead(1, "me", "cal"), Dead(2, "bea", "bea"), 3.99, 1),
+        (Dead(1, "me", "cal"), alive("bea", 3), 3.99, 1),
+        (alive("me", 5), Dead(2, "bea", "cal"), 3.99, 1),
+    ],
+)
+def test_a_node_that_was_unreachable_withholds_only_deaths_for_a_suspicion_timeout(refuted, outcome, now, count):
+    assert len(responses(outcome, refuted=refuted, now=now)) == count
 
 
 def test_a_flood_of_questions_gets_a_limited_number_of_responses():
