@@ -546,7 +546,8 @@ class MemberStates:
         self.change_health(+1)
         out.append(self._refutation_notice(claim))
         if not isinstance(claim, Alive):
-            self.refuted_at = now
+            if claim.source != self.local.name:  # Its own leave message does not show that it was unreachable.
+                self.refuted_at = now
             self.on_was_unreachable(now)
         self._broadcast(self.local, encode(self.own_alive()), now, source=None)
 

@@ -83,6 +83,7 @@ def test_fresh_outcomes_newer_suspicions_and_strangers_get_no_response(outcome, 
         (Dead(1, "me", "cal"), Dead(2, "bea", "cal"), 4.0, 1),
         (Dead(1, "me", "cal"), Dead(2, "bea", "bea"), 3.99, 1),
         (Dead(1, "me", "cal"), alive("bea", 3), 3.99, 1),
+        (Dead(1, "me", "me"), Dead(2, "bea", "cal"), 3.99, 1),
         (alive("me", 5), Dead(2, "bea", "cal"), 3.99, 1),
     ],
 )
