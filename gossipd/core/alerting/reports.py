@@ -57,7 +57,11 @@ class _Member(NamedTuple):
     name: str
     status: str
     since: float
-    tags: Mapping[str, str]
+    meta: bytes
+
+    @property
+    def tags(self) -> Mapping[str, str]:
+        return decode_tags(self.meta)
 
 
 def describe(survey: Survey, sightings: Sequence[Sighting], now: float, wall_time: float) -> list[Described]:
@@ -70,7 +74,7 @@ def describe(survey: Survey, sightings: Sequence[Sighting], now: float, wall_tim
         identity = one.cause, one.members[0], one.services, one.reason  # Hashing all members would take long.
         by_trouble.setdefault(identity, []).append(seen)
     troubles = [_narrowed(survey, same) for same in by_trouble.values()]
-    members = [_Member(one.name, one.status, one.since, decode_tags(one.meta)) for one in survey.node.members()]
+    members = [_Member(one.name, one.status, one.since, one.meta) for one in survey.node.members()]
     return [_described(survey, group, wall_time - now) for group in group_troubles(troubles, members, now)]
 
 

@@ -5,7 +5,7 @@ A node to which no member responds cannot tell whose fault that is. Its trouble 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from math import inf
 
@@ -43,7 +43,8 @@ class Survey:
         self._silences: Sequence[Silence] = ()
         self._members_version = -1
         self._catalog: Catalog[Member] | None = None
-        self._came_up: dict[tuple[str, float], set[str]] = {}  # The services, by new member and time of its join.
+        # By new member and time of its join: the services that have come up, and the metadata that was last examined.
+        self._came_up: dict[tuple[str, float], tuple[tuple[str, ...], bytes | None]] = {}
 
     def observe(self, troubles: Sequence[Trouble], now: float) -> None:
         """Take `troubles` as all that `gossipctl status` would show now."""
@@ -110,20 +111,27 @@ class Survey:
     def _follow_members(self) -> None:
         """Note which services of the members that have just joined have come up."""
         node = self.node
-        members = [member for name, _ in self._came_up if (member := node.member(name))]
         if node.members_version != self._members_version:
             self._members_version = node.members_version
             self._catalog = None
             members = node.members()
+        else:
+            members = [member for name, _ in self._came_up if (member := node.member(name))]
         previous = self._came_up
         self._came_up = {}
         for member in members:
             age_s = self._now - member.since
-            if age_s < STARTUP_S and member.status == "alive" and (services := decode_services(member.meta)):
-                key = member.name, member.since
-                self._came_up[key] = previous.get(key, set())
+            if age_s >= STARTUP_S or member.status != "alive":
+                continue
+            key = member.name, member.since
+            names, meta = entry = previous.get(key, ((), None))
+            if meta is member.meta:
+                self._came_up[key] = entry
+            elif services := decode_services(member.meta):
                 if age_s >= FIRST_CHECK_S:
-                    self._came_up[key].update(one.service for one in services if one.state is ServiceState.UP)
+                    new = [one.service for one in services if one.state is ServiceState.UP and one.service not in names]
+                    entry = (*names, *new), member.meta
+                self._came_up[key] = entry
 
     def _with_lost_members(self, troubles: list[Trouble]) -> list[Trouble]:
         """Replace the troubles of a node that reaches none of its members with one about those members."""
@@ -185,19 +193,19 @@ class Survey:
         if member is None:
             return False
         if topic.service:
-            is_out = member.status in ("leaving", "left") or has_drain(decode_tags(member.meta), topic.service)
+            is_out = member.status in ("leaving", "left") or has_drain(_drain_tags(member), topic.service)
             was_down = any(not seen.is_held for seen in self.sightings.of([topic.subject]))
             return is_out or (self.is_starting(topic.member, topic.service) and not was_down)
         return topic.aspect in REACHABILITY and self.is_drained(topic.member)
 
     def is_drained(self, name: str) -> bool:
         member = self.member(name)
-        return member is not None and decode_tags(member.meta).get(DRAIN_ALL) == YES
+        return member is not None and _drain_tags(member).get(DRAIN_ALL) == YES
 
     def is_starting(self, name: str, service: str) -> bool:
         member = self.node.member(name)
         came_up = self._came_up.get((name, member.since)) if member else None
-        return bool(service) and came_up is not None and service not in came_up
+        return bool(service) and came_up is not None and service not in came_up[0]
 
     def is_silenced(self, topic: Topic, trouble: Trouble) -> bool:
         """Return True if silences cover a topic. For an outage, they must cover all members with the service."""
@@ -217,6 +225,11 @@ class Survey:
             for name in names
             for service in services
         )
+
+
+def _drain_tags(member: Member) -> Mapping[str, str]:
+    """Return a member's tags if they may contain a drain. This avoids decoding those of every member in an outage."""
+    return decode_tags(member.meta) if DRAIN_ALL.encode() in member.meta else {}
 
 
 def _public_form(trouble: Trouble, node: str) -> Trouble:
