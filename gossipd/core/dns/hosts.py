@@ -43,14 +43,14 @@ class Hosts:
         self.zone = zone
         self.by_member: dict[str, Host] = {}
         self._own_name = own_name
-        self._by_labels: dict[Name, dict[str, Host]] = {}
+        self._by_labels: dict[Name, dict[str, None]] = {}  # The names of the members under each DNS name.
         self._names_below: Counter[Name] = Counter()
 
     def addresses(self, labels: Name) -> list[RecordBody] | None:
         """Return the records of a name, [] if it is only the suffix of other names, or None if it does not exist."""
         if labels not in self._by_labels:
             return [] if labels in self._names_below else None
-        hosts = self._by_labels[labels].values()
+        hosts = [self.by_member[name] for name in self._by_labels[labels]]
         owners = [host for host in hosts if not host.is_gone] or hosts
         return list({host.address.data: host.address for host in owners}.values())
 
@@ -77,11 +77,11 @@ class Hosts:
         """Return the hosts that need a name from their address only while `host`, which is not linked, is present."""
         namesakes = self._by_labels.get(host.labels, {})
         if len(namesakes) == 1:
-            return [host, *namesakes.values()]
+            return [host, *(self.by_member[name] for name in namesakes)]
         return [host] if namesakes or not host.labels else []
 
     def _link(self, labels: Name, host: Host) -> None:
-        self._by_labels.setdefault(labels, {})[host.name] = host
+        self._by_labels.setdefault(labels, {})[host.name] = None
         for first in range(1, len(labels)):
             self._names_below[labels[first:]] += 1
 

@@ -23,46 +23,39 @@ class ServiceRecords:
 
     def __init__(self, hosts: Hosts, used: Used) -> None:
         self.used = used
-        self.outdated: dict[str, None] = {}
+        self.outdated: dict[str, Host | None] = {}  # Each has the member's host as it was at the last update.
         self.addresses: dict[int, list[RecordBody]] = {A: [], AAAA: []}  # Each has the rank of its first host.
         self._hosts = hosts
-        self._by_member = {name: hosts.by_member[name] for name in (*used.live, *used.kept)}
-        self._ranked = sorted(self._by_member.values())
-        # A list for each address would be simpler, but would lengthen the pauses of the garbage collector.
+        self._ranked = sorted(hosts.by_member[name] for name in (*used.live, *used.kept))
+        # A dict with a list for each address would lengthen the pauses of the garbage collector.
         self._by_ip = sorted(self._ranked, key=_IP)
-        self._first_at: dict[bytes, Host] = {}
-        for host in self._ranked:
-            if self._first_at.setdefault(host.address.data, host) is host:
-                self.addresses[host.address.type].append(host.address)
+        for address in {host.address.data: host.address for host in self._ranked}.values():
+            self.addresses[address.type].append(address)
 
     def update(self) -> None:
-        for name in self.outdated:
-            if name in self._by_member:
-                self._place(self._by_member.pop(name), is_used=False)
+        for name, earlier in self.outdated.items():
+            if earlier and bisect_left(self._ranked, earlier) < bisect_right(self._ranked, earlier):
+                self._place(earlier, is_used=False)
             if name in self.used:
-                self._by_member[name] = self._hosts.by_member[name]
-                self._place(self._by_member[name], is_used=True)
+                self._place(self._hosts.by_member[name], is_used=True)
         self.outdated.clear()
 
     def _place(self, host: Host, is_used: bool) -> None:
         """Insert a host into the sorted lists, or remove it from them."""
         addresses = self.addresses[host.address.type]
-        ip = host.address.data
-        if ip in self._first_at:
-            del addresses[bisect_left(addresses, self._first_at[ip], key=self._first_host)]
-            del self._first_at[ip]
-        for hosts, span in ((self._ranked, range(len(self._ranked))), (self._by_ip, self._span_of(ip))):
+        if at_ip := self._span_of(host.address.data):
+            del addresses[bisect_left(addresses, self._by_ip[at_ip.start], key=self._first_host)]
+        for hosts, span in ((self._ranked, range(len(self._ranked))), (self._by_ip, at_ip)):
             index = bisect_left(hosts, host, span.start, span.stop)
             if is_used:
                 hosts.insert(index, host)
             else:
                 del hosts[index]
-        if span := self._span_of(ip):
-            self._first_at[ip] = self._by_ip[span.start]
+        if is_used or len(at_ip) > 1:
             insort(addresses, host.address, key=self._first_host)
 
     def _first_host(self, address: RecordBody) -> Host:
-        return self._first_at[address.data]
+        return self._by_ip[bisect_left(self._by_ip, address.data, key=_IP)]
 
     def _span_of(self, ip: bytes) -> range:
         """Return the indexes in `_by_ip` of the hosts with this address."""

@@ -63,9 +63,7 @@ class Entry:
     soa: RecordBody | None = None  # The SOA record of the name's zone, or None if there is no authoritative answer.
     records: Mapping[int, Sequence[RecordBody]] = field(default_factory=dict)  # By type, in a stable order.
     locations: Iterable[RecordBody] = ()  # The SRV records, also in a stable order.
-    target_addresses: Mapping[Name, Sequence[RecordBody]] = field(
-        default_factory=dict
-    )  # For the locations read so far.
+    target_addresses: Mapping[Name, Sequence[RecordBody]] = field(default_factory=dict)  # For those read so far.
 
 
 _REFUSED = Entry(Code.REFUSED)
@@ -116,12 +114,13 @@ class Zones:
     def _follow(self, name: str, announced: Sequence[Announcement]) -> None:
         """Take over the change of a member that has or had these services."""
         self._entries.clear()
+        earlier = self._hosts.by_member.get(name)
         self._hosts.discard(name)
         if member := self._catalog.running(name):
             self._hosts.add(member)
         for said in announced:
             if records := self._records.get(said.service):
-                records.outdated[name] = None
+                records.outdated.setdefault(name, earlier)
                 if len(records.outdated) > OUTDATED_MAX or said.service not in self._catalog:
                     del self._records[said.service]
 

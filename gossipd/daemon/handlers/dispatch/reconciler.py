@@ -153,6 +153,7 @@ class Reconciler:
                 left_out = read_left_out(result.output)
                 self._report_left_out(left_out)
                 is_done = not (left_out and left_out.may_pass_later)
+            del event  # It has a copy of every member, which would otherwise stay until after the next one is made.
             if is_done:
                 retry_s = 0.0
             else:
