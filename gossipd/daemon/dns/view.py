@@ -42,8 +42,9 @@ class CurrentZones:
         if not self._engine.has_address.is_set():
             return self._no_zones  # This node's record has only a placeholder.
         is_outdated = self._engine.node.members_version != self._version
-        is_due = is_outdated or self._zones.is_uncertain or self._is_list_incomplete()
-        if is_due and self._engine.clock() >= self._update_not_before:
+        is_due = (is_outdated or self._zones.is_uncertain) and self._engine.clock() >= self._update_not_before
+        # A new doubt cannot wait, because the zones also follow the updates that other readers of the catalog cause.
+        if is_due or (not self._zones.is_uncertain and self._is_list_incomplete()):
             with self._indexing():
                 self._update()
         return self._zones

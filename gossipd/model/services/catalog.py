@@ -357,8 +357,8 @@ class Catalog(Generic[M]):
     def troubled(self, apart: str) -> dict[str, list[SimilarInstances[M]]]:
         """Return the instances of each service that may be worth a report. That of `apart` is not grouped.
 
-        While one is up, these are the others on live members. Otherwise they are all `instances` or, if all members
-        have left, theirs as FAILED. The result is the same object until a service changes.
+        If any is up, these are the drained ones, and the live ones that are down. Otherwise they are all `instances`
+        or, if all members have left, theirs as FAILED. The result is the same object until a service changes.
         """
         if apart not in self._troubled:
             self._troubled[apart] = {name: self._troubled_of(name, apart) for name in self.names_not_all_up()}
@@ -367,7 +367,8 @@ class Catalog(Generic[M]):
     def _troubled_of(self, service: str, apart: str) -> list[SimilarInstances[M]]:
         groups = self._services[service]
         used = self.used(service)
-        announced = groups.down | groups.drained if groups.up else groups.announced()
+        departed = {name: said for name, said in groups.departed.items() if said.state is ServiceState.DRAINED}
+        announced = groups.down | groups.drained | departed if groups.up else groups.announced()
         by_kind: dict[Hashable, SimilarInstances[M]] = {}
         for name in sorted(announced):
             member = self._members[name]

@@ -26,6 +26,11 @@ from tests.sim.recorders import write_snapshot
 from tests.sim.world import RUNNING, World
 
 
+def _live(catalog: Catalog, service: str) -> tuple:
+    instances = (one for one in catalog.instances(service) if one.member.status == "alive")
+    return set(catalog.up(service)), [(one.member, one.port, one.state, one.used) for one in instances]
+
+
 class Process:
     """One run of the daemon. It stands in for the `Engine` of the daemon's own classes, which do all the deciding."""
 
@@ -102,7 +107,7 @@ class Process:
         if self.node.doubtful_failures(self.clock()):
             return []
         followed, fresh = self._catalog.get(), Catalog(self.node.members(), services_of)
-        return [service for service in self.files if {*followed.up(service)} != {*fresh.up(service)}]
+        return [service for service in self.files if _live(followed, service) != _live(fresh, service)]
 
     def troubles(self) -> list:
         """Return the troubles of the cluster and of services that make `gossipctl status` fail."""

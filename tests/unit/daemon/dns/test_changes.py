@@ -184,3 +184,15 @@ def test_the_services_of_a_large_cluster_are_decoded_once_and_shared():
     metas = [encode_tags({"id": str(number), "service:web": "80"}, 4) for number in range(SERVICES_CACHE_SIZE + 1)]
     assert len({id(decode_services(meta)) for meta in metas}) == 1
     assert lines_run(decode_services, metas[1]) == 1 < lines_run(decode_services, metas[0])
+
+
+@in_virtual_time
+async def test_an_update_by_another_reader_is_not_served_without_the_doubts_that_came_with_it(monkeypatch):
+    cluster = Cluster(*providers(1))
+    zones = current(cluster)
+    monkeypatch.setattr(view, "thread_time", iter(range(100)).__next__)
+    assert summary(look_up(zones.get())) == ("NOERROR", "10.0.0.1")
+    cluster.not_ready = "a member responds again"
+    cluster.add(provider("web0", "10.0.0.1", ""))
+    cluster.catalog.get()
+    assert summary(look_up(zones.get())) == ("SERVFAIL",)

@@ -132,3 +132,10 @@ def test_an_outage_is_known_right_after_a_restart_and_dates_from_the_leave():
     cluster = Cluster()
     cluster.unlisted = [a_member("c", 1, "left", tags={"service:db": UP, "service:cache": UP}, since=-50.0)]
     assert cluster.starts(1) == [("outage", -50.0)]
+
+
+def test_a_drain_keeps_its_start_through_a_failure_of_its_member():
+    cluster = Cluster()
+    for at, status, expected in (10, "alive", [("drained", 10)]), (20, "failed", []), (30, "alive", [("drained", 10)]):
+        cluster.change("a", "5432:drained", status)
+        assert cluster.starts(at) == expected
