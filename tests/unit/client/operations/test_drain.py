@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 
@@ -22,8 +21,11 @@ from gossipd.client.operations.drain import (
     drain,
     undrain,
 )
+from gossipd.client.records import Member
 from gossipd.core.commands import QueryAnswer, SetTags, StartQuery
 from gossipd.core.serf.local_node import TAGS_NOT_SENT
+from gossipd.daemon.rpc.records import member_record
+from tests.support.name_server import provider
 from tests.unit.client.operations.drained_node import SERVICES, Clock, add_peer, change
 from tests.unit.ctl.daemon import keep_tags
 from tests.unit.daemon.rpc.fakes import a_member
@@ -122,7 +124,7 @@ def test_the_fallbacks_of_a_service_are_its_own_instances_that_are_used(connect,
 
 def test_the_drained_node_is_no_fallback_even_if_the_member_list_still_shows_it_as_up():
     def member(name, value):
-        return SimpleNamespace(name=name, host="192.0.2.1", status="alive", tags={"service:web": value})
+        return Member(member_record(provider(name, "192.0.2.1", value), float))
 
     members = [member("alpha", "80"), member("beta", "80:drained")]
     assert _fallbacks(["web"], "alpha", members) == {"web": []}
