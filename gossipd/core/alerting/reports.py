@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import cached_property
 from typing import NamedTuple
 
 from gossipd.core.alerting.recovery import Ending
@@ -53,13 +54,14 @@ class Report:
     unchecked: Sequence[str] = ()  # The services whose traffic goes to members whose daemons are stopped.
 
 
-class _Member(NamedTuple):
+@dataclass
+class _Member:
     name: str
     status: str
     since: float
     meta: bytes
 
-    @property
+    @cached_property
     def tags(self) -> Mapping[str, str]:
         return decode_tags(self.meta)
 
