@@ -39,14 +39,14 @@ class ServiceTroubles:
 
     def troubles(self) -> list[Trouble]:
         """Return the current troubles. The caller must not change the list."""
-        sees_cluster = not self._readiness.uncertain_reason()
-        catalog = self._catalog_with_unlisted() if sees_cluster else self._catalog.get()
-        if catalog.is_empty:
+        if self._catalog.get().is_empty and not any(map(services_of, self._engine.node.departures)):
             self._inputs = None
             self._since = {}
             self._outage_since = {}
             self._event_times = {}
             return []
+        sees_cluster = not self._readiness.uncertain_reason()
+        catalog = self._catalog_with_unlisted() if sees_cluster else self._catalog.get()
         explanations = self._explanations()
         name = self._engine.node.name
         inputs = catalog.troubled(name), explanations, sees_cluster

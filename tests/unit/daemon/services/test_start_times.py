@@ -5,6 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from gossipd.core.events import MEMBER_JOIN, MEMBER_UPDATE, MemberEvent
+from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import services_of
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.model.services.catalog import Catalog
@@ -48,6 +49,7 @@ class Cluster:
         self.listener(MemberEvent(kind, [self.members[name]]))
 
     def starts(self, at):
+        self.node.departures = self.unlisted
         self.now = at
         return [(trouble.cause, trouble.since) for trouble in self.service_troubles.troubles()]
 
@@ -139,3 +141,14 @@ def test_a_drain_keeps_its_start_through_a_failure_of_its_member():
     for at, status, expected in (10, "alive", [("drained", 10)]), (20, "failed", []), (30, "alive", [("drained", 10)]):
         cluster.change("a", "5432:drained", status)
         assert cluster.starts(at) == expected
+
+
+def test_a_lone_node_without_services_still_awaits_the_seeds_that_it_gets_after_a_poll():
+    cluster = Cluster()
+    cluster.catalog = Catalog((), services_of)
+    seeds = []
+    readiness = ViewReadiness(cluster, lambda: bool(seeds))
+    cluster.service_troubles = ServiceTroubles(cluster, cluster, readiness, dict)
+    assert cluster.starts(at=1) == []
+    seeds.append("a")
+    assert readiness.awaits_members()
