@@ -26,7 +26,7 @@ _ADVICE = {
         "method header headers httpheaders body grpc grpcusetls h2ping udp ttl": "for such a check, use run",
         "initialdelayseconds startperiod status": "a service is down until its check passes, so remove this key",
         "deregistercriticalserviceafter": "a service stays listed while it is down, so remove this key",
-        "tags meta labels": "only members have tags, which are set under [node]",
+        "meta labels": "only members have tags with values, which are set under [node]",
     },
     HANDLER: {
         f"{_COMMAND} handler": "did you mean run?",

@@ -418,6 +418,12 @@ SERVICE_SETTINGS: dict[str, Setting] = {
         "The port on which clients reach the service, at this node's advertised address. Without http and run, the "
         "check is a TCP connection to it. This key is required.",
     ),
+    "tags": Setting(
+        ListOf(Text(bytes_max=NAME_LENGTH_MAX, pattern=_LABEL), f'a list such as ["canary"], each item {_NAME_RULE}'),
+        (),
+        "The tags of this instance, which are spelled like the names of services. The DNS name "
+        "TAG.NAME.service.DOMAIN has only the instances with that tag.",
+    ),
     "http": Setting(
         PathOrUrl(),
         "",

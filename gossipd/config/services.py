@@ -29,6 +29,7 @@ class Service:
     fall: int = 0
     rise: int = 1
     tls_verify: bool | str = True  # a string is the path of a CA file
+    tags: tuple[str, ...] = ()
 
     @property
     def url(self) -> CheckUrl | None:

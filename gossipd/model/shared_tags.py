@@ -18,7 +18,7 @@ from math import lgamma, log
 from typing import NamedTuple
 
 from gossipd.model.ranges import name_order
-from gossipd.model.services.tags import DRAIN_ALL, DRAIN_PREFIX, ONCE_PREFIX, SERVICE_PREFIX
+from gossipd.model.services.tags import is_managed
 from gossipd.text import pluralize, printable
 
 SHARED_TAGS_MAX = 4  # how many tags are reported for one set of members
@@ -112,7 +112,7 @@ def _candidates(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[_C
             by_value[value] = by_value.get(value, 0) + 1
     for key, by_value in counts.items():
         hits = {value: count for value, count in by_value.items() if count >= 2}
-        if not hits or _is_managed(key):
+        if not hits or is_managed(key):  # gossipd's own tags follow from a trouble rather than explain it.
             continue
         misses = dict.fromkeys(hits, 0)
         for tags in others:
@@ -130,11 +130,6 @@ def _candidates(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[_C
             is_credible = len(values) == 1 or log_chance < log(RARE_CHANCE) or (hit, missed) == (len(affected), 0)
             if is_credible and _is_telling(hit, missed, len(affected), len(others), log_chance):
                 yield _Candidate(log_chance, key, values)
-
-
-def _is_managed(key: str) -> bool:
-    """Return True for the tags that gossipd sets itself. They follow from a trouble rather than explain it."""
-    return key == DRAIN_ALL or key.startswith((SERVICE_PREFIX, DRAIN_PREFIX, ONCE_PREFIX))
 
 
 def _is_telling(hit: int, missed: int, affected: int, others: int, log_chance: float) -> bool:

@@ -84,9 +84,10 @@ class Fields(dict[str, Any]):
                 self[key] = (Tags if key == "tags" else Fields)(value, member_name, trace)
 
     def __missing__(self, key: str) -> NoReturn:
-        if key == "service" and "tags" in self:
+        is_member = isinstance(super().get("tags"), Tags)
+        if key == "service" and is_member:
             raise TemplateBug(f"{NEEDS_SERVICE}; for a tag, write tags.service")
-        raise TemplateBug(f"there is no field {key!r}" + (f"; for a tag, write tags.{key}" if "tags" in self else ""))
+        raise TemplateBug(f"there is no field {key!r}" + (f"; for a tag, write tags.{key}" if is_member else ""))
 
     def get(self, key: str, default: Any = None) -> Any:
         """Return the field `key`. The default is ignored, so that it cannot hide a misspelled name."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from functools import cache
 from operator import attrgetter
 
@@ -21,12 +21,15 @@ _IP = attrgetter("address.data")
 class ServiceRecords:
     """Follows the instances in `used`. The owner adds the members that change to `outdated`, and calls `update`."""
 
-    def __init__(self, hosts: Hosts, used: Used) -> None:
+    def __init__(self, hosts: Hosts, used: Used, among: Collection[str] | None = None) -> None:
+        """`among` restricts the records to these members, and is kept current by the owner."""
         self.used = used
+        self._among = among
         self.outdated: dict[str, Host | None] = {}  # Each has the member's host as it was at the last update.
         self.addresses: dict[int, list[RecordBody]] = {A: [], AAAA: []}  # Each has the rank of its first host.
         self._hosts = hosts
-        self._ranked = sorted(hosts.by_member[name] for name in (*used.live, *used.kept))
+        names = [*used.live, *used.kept] if among is None else [name for name in among if name in used]
+        self._ranked = sorted(hosts.by_member[name] for name in names)
         # A dict with a list for each address would lengthen the pauses of the garbage collector.
         self._by_ip = sorted(self._ranked, key=_IP)
         for address in {host.address.data: host.address for host in self._ranked}.values():
@@ -36,7 +39,7 @@ class ServiceRecords:
         for name, earlier in self.outdated.items():
             if earlier and bisect_left(self._ranked, earlier) < bisect_right(self._ranked, earlier):
                 self._place(earlier, is_used=False)
-            if name in self.used:
+            if name in self.used and (self._among is None or name in self._among):
                 self._place(self._hosts.by_member[name], is_used=True)
         self.outdated.clear()
 

@@ -1,6 +1,7 @@
 """The content of the zones service.DOMAIN and node.DOMAIN, which follows a catalog.
 
     web.service.DOMAIN, _web._tcp.service.DOMAIN, _web._udp.service.DOMAIN    A, AAAA and SRV of the used instances
+    canary.web.service.DOMAIN                                                 the same, for those with the tag canary
     web1.node.DOMAIN                                                          A or AAAA of a member that may be running
     0a000001.addr.node.DOMAIN                                                 the same, if it has no name of its own
 
@@ -14,6 +15,7 @@ member list is uncertain, a name therefore gets SERVFAIL in these cases:
 * It is a service with no used instance, or only with instances that are down. Better ones may exist.
 * It is a service whose instances that are up are outnumbered by those on members that this node knew before its restart
   and has not found again. The few that were found first would receive all traffic.
+* It is a tag of such a service, or a tag that no used instance has.
 """
 
 from __future__ import annotations
@@ -28,6 +30,7 @@ from enum import IntEnum
 from gossipd.core.dns.hosts import Hosts, split_labels
 from gossipd.core.dns.messages import SOA, Name, RecordBody, encode_name, lowercase
 from gossipd.core.dns.service_records import Locations, ServiceRecords
+from gossipd.core.serf.tags import decode_instance_tags
 from gossipd.core.swim.table import Member
 from gossipd.model.services.catalog import Catalog
 from gossipd.model.services.tags import Announcement
@@ -69,6 +72,8 @@ class Entry:
 _REFUSED = Entry(Code.REFUSED)
 _UNCERTAIN = Entry(Code.SERVFAIL)
 
+_Group = tuple[str, str]  # A service and a tag, or "" for all of its instances.
+
 
 class Zones:
     """Looks up names. The records of a service are built on first use, and then updated member by member."""
@@ -97,9 +102,11 @@ class Zones:
         if self._domain[-1] == _CONSUL:
             self._soas[self._domain] = _soa(self._domain)
         self._hosts = Hosts((_NODE, *self._domain), own_name)
-        # These have only announced services, so that clients cannot fill them.
-        self._records: dict[str, ServiceRecords] = {}
-        self._entries: dict[str, Entry | None] = {}
+        self._tagged: dict[_Group, dict[str, None]] = {}  # The hosts with each tag.
+        self._tags_of: dict[str, list[_Group]] = {}
+        # These have only announced services and tags, so that clients cannot fill them.
+        self._records: dict[_Group, ServiceRecords] = {}
+        self._entries: dict[_Group, Entry | None] = {}
         self.set_doubts(is_uncertain, awaited_services)
         for member in members:
             self._follow(member.name, ())
@@ -118,11 +125,35 @@ class Zones:
         self._hosts.discard(name)
         if member := self._catalog.running(name):
             self._hosts.add(member)
-        for said in announced:
-            if records := self._records.get(said.service):
+        tags = self._retag(name, decode_instance_tags(member.meta) if member else [])
+        for group in [(said.service, "") for said in announced] + tags:
+            if records := self._records.get(group):
                 records.outdated.setdefault(name, earlier)
-                if len(records.outdated) > OUTDATED_MAX or said.service not in self._catalog:
-                    del self._records[said.service]
+                if len(records.outdated) > OUTDATED_MAX or not self._is_announced(*group):
+                    del self._records[group]
+
+    def _retag(self, name: str, groups: list[_Group]) -> list[_Group]:
+        """Replace the tags of a member's instances, and return the earlier and the new ones."""
+        earlier = self._tags_of.pop(name, [])
+        for group in groups:
+            self._tags_of[name] = groups
+            self._tagged.setdefault(group, {})[name] = None
+        for group in earlier:
+            if group not in groups:
+                del self._tagged[group][name]
+                if not self._tagged[group]:
+                    del self._tagged[group]
+        return earlier + groups
+
+    def _is_announced(self, service: str, tag: str) -> bool:
+        return (service, tag) in self._tagged if tag else service in self._catalog
+
+    def is_in_doubt(self, service: str) -> bool:
+        """Return True if the name of a service gets SERVFAIL."""
+        if not self.is_uncertain or service not in self._catalog:
+            return self.is_uncertain
+        not_down = len(self._catalog.up(service)) + len(self._catalog.used(service).kept)
+        return not_down < max(1, self._awaited[service])
 
     def zone_of(self, name: Name) -> Name:
         """Return the suffix of `name` that is its zone, if it is in one."""
@@ -152,6 +183,7 @@ class Zones:
 
     def _find_service(self, labels: Name, soa: RecordBody) -> Entry | None:
         """Return the entry for the labels before service.DOMAIN, or None if there is no such name."""
+        tag = b""
         match labels:
             case (protocol,) if protocol in _PROTOCOLS:
                 return Entry(Code.NOERROR, soa)
@@ -159,24 +191,30 @@ class Zones:
                 pass
             case (service, protocol) if protocol in _PROTOCOLS and service.startswith(b"_"):
                 service = service[1:]
+            case (tag, service):
+                pass
             case _:
                 return None
-        name = service.decode("latin-1")
-        if name not in self._entries and name in self._catalog:
+        group = service.decode("latin-1"), tag.decode("latin-1")
+        if group not in self._entries and self._is_announced(*group):
             with self._indexing():
-                self._entries[name] = self._service_entry(name, soa) if self._catalog.has_instances(name) else None
-        return self._entries.get(name)
+                self._entries[group] = self._service_entry(group, soa)
+        return self._entries.get(group)
 
-    def _service_entry(self, service: str, soa: RecordBody) -> Entry:
-        """Bring the records of a service up to date, and return its entry."""
-        used = self._catalog.used(service)
-        not_down = len(self._catalog.up(service)) + len(used.kept)
-        if self.is_uncertain and not_down < max(1, self._awaited[service]):
+    def _service_entry(self, group: _Group, soa: RecordBody) -> Entry | None:
+        """Bring the records of a service or tag up to date, and return its entry, or None if it has no instances."""
+        service, _ = group
+        if not self._catalog.has_instances(service):
+            return None
+        if self.is_in_doubt(service):
             return _UNCERTAIN
-        records = self._records.get(service)
+        used = self._catalog.used(service)
+        records = self._records.get(group)
         if records is None or records.used is not used:
-            records = self._records[service] = ServiceRecords(self._hosts, used)
+            records = self._records[group] = ServiceRecords(self._hosts, used, self._tagged.get(group))
         records.update()
+        if self.is_uncertain and not any(records.addresses.values()):
+            return _UNCERTAIN
         locations = Locations(records)
         return Entry(Code.NOERROR, soa, records.addresses, locations, locations.target_addresses)
 

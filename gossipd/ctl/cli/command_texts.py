@@ -568,7 +568,7 @@ TEXTS = {
             "`tags list` also shows how many of the bytes available for tags are in use. A change made with "
             "this command survives reloads and restarts, until the same tag is changed in the settings. To "
             "survive a restart, it needs node.tags_file or a state directory; the packaged service has a state "
-            "directory. The tags service:NAME and once:NAME that the daemon derives from its settings are listed, but "
+            "directory. The tags that the daemon derives from its settings, such as service:NAME, are listed, but "
             "cannot be set or unset, and the daemon reserves room for their longest values."
         ),
         examples=(

@@ -10,7 +10,7 @@ from gossipd.client.services import list_instances, services_in
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.service_names import suggest_service
-from gossipd.ctl.text.columns import KEEP, NAMES, REASON, WHOLE
+from gossipd.ctl.text.columns import KEEP, NAMES, REASON, TEXT, WHOLE
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, show, warn, wrap_prose
 from gossipd.ctl.text.progress import Progress
@@ -103,6 +103,10 @@ def _format_table(instances: list[ServiceInstance], members: list[Member], argum
     rows = [[one.name, printable(one.member), one.address, one.state, reason(one)] for one in instances]
     heading = ["SERVICE", "MEMBER", "ADDRESS", "STATE", "REASON"]
     roles = [KEEP, NAMES, WHOLE, KEEP, REASON]
+    if any(one.tags for one in instances):
+        rows = [[*row, ",".join(one.tags)] for row, one in zip(rows, instances, strict=True)]
+        heading.append("TAGS")
+        roles.append(TEXT)
     names = [printable(member.name) for member in members]
     return table(heading, rows, 3, roles=roles, arguments=arguments, footer=footer, member_names=names)
 
@@ -148,4 +152,5 @@ def instance_json(instance: ServiceInstance) -> dict[str, object]:
         "state": instance.state,
         "reason": instance.reason,
         "used": instance.used,
+        "tags": instance.tags,
     }

@@ -89,9 +89,9 @@ class CurrentCatalog:
         if not wanted:
             return []
         members = missed.preview(now, lambda entry: not wanted.isdisjoint(_service_names([entry])))
-        keys = {SERVICE_PREFIX + service for service in wanted}
+        left_out = {SERVICE_PREFIX + service for service in _service_names(members) - wanted}
         for member in members:
-            tags = {key: value for key, value in decode_tags(member.meta).items() if key in keys}
+            tags = {key: value for key, value in decode_tags(member.meta).items() if key not in left_out}
             member.meta = encode_tags(tags, TAGS_SINCE)
         return members
 

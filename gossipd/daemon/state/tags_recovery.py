@@ -16,12 +16,12 @@ from gossipd.daemon.health.faults import Fault
 from gossipd.model.advice import advise, command
 from gossipd.model.services.tags import (
     DRAIN_ALL,
-    ONCE_PREFIX,
     SERVICE_PREFIX,
     YES,
     ServiceState,
     announcements,
     has_drain,
+    is_from_settings,
     service_value,
 )
 from gossipd.model.troubles import TroubleCause
@@ -46,7 +46,7 @@ class EarlierRun(NamedTuple):
 def changed_by_clients(published: Mapping[str, str], configured: Mapping[str, str]) -> list[str]:
     """Return the names of the tags that differ from the settings, except those that the daemon may have set itself."""
     names = {name for name, _ in published.items() ^ configured.items()}
-    return sorted(name for name in names if not name.startswith((SERVICE_PREFIX, ONCE_PREFIX)))
+    return sorted(name for name in names if not is_from_settings(name))
 
 
 def is_drained(tags: Mapping[str, str]) -> bool:

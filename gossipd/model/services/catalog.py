@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Container, Hashable, Iterable,
 from typing import Generic, NamedTuple
 
 from gossipd.model.panic_threshold import GONE, Failure, ListedMember, M, serving_members, without_left_or_displaced
-from gossipd.model.services.tags import Announcement, ServiceState, announcements
+from gossipd.model.services.tags import Announcement, ServiceState, announcements, instance_tags
 from gossipd.model.stops import StopKind
 
 _LISTED = ("alive", "failed")  # Only members with these statuses have instances.
@@ -93,6 +93,10 @@ class Instance(Generic[M]):
         if has_left or (member.status == "failed" and self.state is not ServiceState.DRAINED):
             self.state = ServiceState.FAILED
             self.reason = ""
+
+    def tags_in(self, member_tags: Mapping[str, str]) -> tuple[str, ...]:
+        """Return the tags of this instance, given those of its member."""
+        return instance_tags(member_tags, self.service)
 
 
 class SimilarInstances(Instance[M]):

@@ -3,6 +3,7 @@
     service:web=8080                up
     service:web=8080:down:refused   down, with a reason
     service:web=8080:drained        taken out by the administrator
+    tags:web=canary,v2              the tags of this member's instance of web
     drain=yes, drain:web=yes        drains all services of the member, or one
     once:alert=yes                  the member has a handler with once = "alert"
 
@@ -16,6 +17,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 SERVICE_PREFIX = "service:"
+TAGS_PREFIX = "tags:"
 ONCE_PREFIX = "once:"
 DRAIN_ALL = "drain"
 DRAIN_PREFIX = "drain:"
@@ -23,7 +25,7 @@ YES = "yes"
 STATE_PREFIXES = SERVICE_PREFIX, DRAIN_ALL  # `announcements` reads only the tags that begin with one of these.
 
 NAME_LENGTH_MAX = 32
-"""The length limit for the name of a service, and for the `once` name of a handler."""
+"""The length limit for the name of a service, for a tag of an instance, and for the `once` name of a handler."""
 REASON_LENGTH_MAX = 8
 """The length limit for a reason. Tags have only 512 bytes, and room for the longest value is reserved."""
 PORT_MAX = 65535
@@ -105,6 +107,22 @@ def announcements(tags: Mapping[str, str]) -> Iterator[Announcement]:
             yield Announcement(name, int(port), ServiceState.DOWN, printable)
         else:
             yield Announcement(name, int(port), ServiceState.UP, "")
+
+
+def instance_tags(tags: Mapping[str, str], service: str) -> tuple[str, ...]:
+    """Return the tags of a member's instance of a service, without duplicates and invalid names."""
+    value = tags.get(TAGS_PREFIX + service)
+    return tuple(dict.fromkeys(filter(is_service_name, value.split(",")))) if value else ()
+
+
+def is_from_settings(key: str) -> bool:
+    """Return True for the kinds of tags that the daemon derives from its services and handlers."""
+    return key.startswith((SERVICE_PREFIX, TAGS_PREFIX, ONCE_PREFIX))
+
+
+def is_managed(key: str) -> bool:
+    """Return True for all kinds of tags that gossipd sets itself."""
+    return key == DRAIN_ALL or key.startswith(DRAIN_PREFIX) or is_from_settings(key)
 
 
 def has_drain(tags: Mapping[str, str], service: str) -> bool:

@@ -86,7 +86,8 @@ def test_a_name_is_unique_across_files(read):
         (WEB + "rise = 2.0", "without a decimal point"),
         (WEB + "rise = 0", "from 1 to"),
         (WEB + f"fall = {CHECK_COUNT_MAX + 1}", "from 0 to 1000"),
-        (WEB + "tags = []", "service.tags: unknown setting; [^.]*$"),
+        (WEB + 'tags = ["v1", "v2.1"]', "service.tags: expected .*, not 'v2.1'"),
+        (WEB + 'tags = "canary"', "put square brackets around it"),
         ('[dns]\ndomain = ".internal"', "remove the leading dot"),
         ('[join]\nseeds = "web1"', "put square brackets around it"),
         (WEB + 'http = "/a\\r\\nHost: x"', "percent-encoded"),
@@ -132,3 +133,12 @@ def test_a_url_whose_implied_port_is_not_that_of_the_service_gets_a_warning(read
     [notice] = read(WEB + 'http = "https://shop.test/"').notices
     assert "goes to port 443 and not to 80" in notice
     assert read(WEB + 'http = "https://shop.test:443/"').notices == read(WEB + 'http = "http://a/"').notices == ()
+
+
+def test_the_tags_of_an_instance_leave_the_tag_of_its_service_as_earlier_versions_know_it(read):
+    config = read(WEB + 'tags = ["v2", "canary", "v2"]\n[[service]]\nname = "db"\nport = 1\ntags = []')
+    assert config.managed_tags() == {
+        "service:web": "80:down:starting",
+        "service:db": "1:down:starting",
+        "tags:web": "v2,canary",
+    }

@@ -108,13 +108,14 @@ function detailsView(cluster, doubt) {
       member.services.length > 0 &&
         field(
           "Services",
-          member.services.map(({name, port, state, reason}) =>
+          member.services.map(({name, port, state, reason, tags}) =>
             h(
               "div",
               {key: name},
               `${name}, port ${port}: `,
               h("span", {class: SERVICE_LEVELS[state]}, state),
               reason && ` (${printable(reason)})`,
+              tags.length > 0 && h("span", {class: "dim"}, ` · ${tags.join(", ")}`),
             ),
           ),
         ),

@@ -281,3 +281,25 @@ def test_many_services_that_are_down_share_one_warning(ctl, daemon):
     ]
     (warning,) = ctl("services")[2].splitlines()
     assert "26 services (s[0-25])" in warning and warning.endswith(": m[0-25]")
+
+
+def test_the_tags_of_instances_are_in_the_table_in_json_and_in_templates(ctl, daemon, tmp_path):
+    daemon.backend.member_list = [
+        a_member("alpha", 11, tags={"service:web": "80", "tags:web": "canary,v2"}),
+        a_member("beta", 12, tags={"service:web": "80", "tags:db": "canary"}),
+    ]
+    assert ctl("services")[1] == (
+        "SERVICE  MEMBER  ADDRESS        STATE  REASON  TAGS\n"
+        "web      alpha   192.0.2.11:80  up             canary,v2\n"
+        "web      beta    192.0.2.12:80  up\n"
+    )
+    assert [one["tags"] for one in json.loads(ctl("services", "--json")[1])["services"]] == [["canary", "v2"], []]
+    template = tmp_path / "template"
+    template.write_text('{% for m in members if "v2" in m.service.tags %}{{ m.service.tags | join("+") }}{% endfor %}')
+    status, text, errors = ctl("render", "--service", "web", str(template))
+    assert (status, text.strip(), errors) == (0, "canary+v2", "")
+
+
+def test_setting_an_invalid_tag_of_an_instance_by_hand_causes_a_warning(ctl, shop):
+    assert "' v2' will be ignored" in ctl("tags", "set", "tags:web=canary, v2")[2]
+    assert "ignored" not in ctl("tags", "set", "tags:web=canary,v2")[2]
