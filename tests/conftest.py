@@ -29,7 +29,7 @@ settings.register_profile(
 )
 settings.load_profile("gossipd")
 
-DEPENDENCIES = ("trio", "msgpack", "cryptography", "sdnotify", "tomli-w", "dnspython", "hypothesis")
+DEPENDENCIES = ("trio", "msgpack", "cryptography", "sdnotify", "tomli-w", "dnspython", "h11", "hypothesis")
 SLOW_LIMIT_S = 400
 """The time limit of a test that is marked as slow. That of the others is in pyproject.toml."""
 FOLDER_LIMITS_S = {"tests/packages/": 900, "tests/soak/": 3600}

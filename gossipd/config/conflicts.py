@@ -8,6 +8,7 @@ from gossipd.config.schema import Config
 from gossipd.config.value_types import is_port_only, show_duration
 from gossipd.core.addresses import WILDCARDS, is_loopback, parse_address
 from gossipd.core.serf.tags import TAGS_SINCE
+from gossipd.core.services.labels import LABELS_BYTES_MAX
 
 
 def conflict_errors(config: Config, rpc_needs_key: bool) -> Iterator[str]:
@@ -30,6 +31,11 @@ def conflict_errors(config: Config, rpc_needs_key: bool) -> Iterator[str]:
         yield f"{config.where('network', 'advertise')}: a wildcard address cannot be advertised"
     if config.dns.bind and _host_of(config.dns.bind) in ("", *WILDCARDS):
         yield f'{config.where("dns", "bind")}: needs one address such as "127.0.0.1", not all addresses'
+    if config.api.bind and not config.api.token and not is_loopback(_host_of(config.api.bind)):
+        yield f"{config.where('api', 'bind')}: needs api.token, since it is not a loopback address"
+    if (size := len(config.labels_blob())) > LABELS_BYTES_MAX:
+        names = ", ".join(service.name for service in config.services if service.labels or service.meta)
+        yield f"the labels and meta of {names} take {size} bytes, but a machine may have only {LABELS_BYTES_MAX}"
     managed = config.managed_tags()
     if managed and config.serf_config().protocol < TAGS_SINCE:
         yield f"{config.where('node', 'protocol')}: services and handlers with once need {TAGS_SINCE} or higher"

@@ -26,7 +26,11 @@ _ADVICE = {
         "method header headers httpheaders body grpc grpcusetls h2ping udp ttl": "for such a check, use run",
         "initialdelayseconds startperiod status": "a service is down until its check passes, so remove this key",
         "deregistercriticalserviceafter": "a service stays listed while it is down, so remove this key",
-        "meta labels": "only members have tags with values, which are set under [node]",
+        "metadata annotations": "did you mean meta?",
+    },
+    "api": {
+        "port address addr host listen clientaddr": 'write the address and the port as in bind = "127.0.0.1:8500"',
+        "enable enabled": "the table [api] itself starts the API, so remove this key",
     },
     HANDLER: {
         f"{_COMMAND} handler": "did you mean run?",

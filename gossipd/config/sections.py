@@ -24,6 +24,7 @@ from gossipd.config.value_types import (
     ListOf,
     Seconds,
     SeedList,
+    Tags,
     Text,
     ValueType,
 )
@@ -37,6 +38,9 @@ DISCOVERY_CLUSTER_BYTES_MAX = 57
 """The size limit for `discovery.cluster`: `_serf_CLUSTER` must fit into a DNS label of 63 bytes."""
 DNS_PORT = 8600
 """The default port of the name server, which is also Consul's."""
+API_HOST = "127.0.0.1"
+API_PORT = 8500
+"""The default address of the API, which is also Consul's."""
 DNS_DOMAIN_BYTES_MAX = 63
 """The size limit for `dns.domain`. It leaves most of the 255 bytes of a DNS name for the name of a member."""
 CHECK_COUNT_MAX = 1000
@@ -191,6 +195,30 @@ class DnsSection:
     )
 
 
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class ApiSection:
+    """A read-only part of Consul's HTTP API, for programs such as Traefik and Prometheus. The line [api] alone starts
+    it."""
+
+    bind: str = _setting(
+        AddressText(),
+        "",
+        f"The address that the API listens on. The port defaults to {API_PORT}. An [api] table without this key means "
+        f'"{API_HOST}". If empty, the API is off.',
+    )
+    token: str = _setting(
+        Text("printable ASCII characters without spaces", pattern="[!-~]*"),
+        "",
+        "The token that clients must send. It is required unless bind is a loopback address. Without it, every local "
+        "user can read the members, their tags and their services' labels.",
+    )
+    datacenter: str = _setting(
+        Text("a name of lowercase letters, digits, dashes and underscores", pattern="[a-z0-9_-]+"),
+        "dc1",
+        "The name of the datacenter in answers. Requests for another one are refused.",
+    )
+
+
 _USERS_AND_GROUPS = ListOf(Text(), 'a list of users and @groups such as ["ann", "@staff"]')
 
 
@@ -312,6 +340,7 @@ SECTIONS: dict[str, type] = {
     "join": JoinSection,
     "discovery": DiscoverySection,
     "dns": DnsSection,
+    "api": ApiSection,
     "rpc": RpcSection,
     "encryption": EncryptionSection,
     "snapshot": SnapshotSection,
@@ -419,10 +448,22 @@ SERVICE_SETTINGS: dict[str, Setting] = {
         "check is a TCP connection to it. This key is required.",
     ),
     "tags": Setting(
-        ListOf(Text(bytes_max=NAME_LENGTH_MAX, pattern=_LABEL), f'a list such as ["canary"], each item {_NAME_RULE}'),
+        ListOf(
+            Text(bytes_max=NAME_LENGTH_MAX, pattern=_LABEL),
+            f'a list such as ["canary"], each item {_NAME_RULE} (other text belongs in labels)',
+        ),
         (),
         "The tags of this instance, which are spelled like the names of services. The DNS name "
         "TAG.NAME.service.DOMAIN has only the instances with that tag.",
+    ),
+    "labels": Setting(
+        ListOf(Text(), 'a list of strings such as ["traefik.enable=true"]'),
+        (),
+        "Any texts, such as Traefik's routing rules. The API lists them after the tags, and they are not in DNS. Every "
+        "member can read them.",
+    ),
+    "meta": Setting(
+        Tags(), {}, "The metadata of this instance, which the API passes on to Prometheus. Every member can read it."
     ),
     "http": Setting(
         PathOrUrl(),

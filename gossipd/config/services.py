@@ -30,6 +30,8 @@ class Service:
     rise: int = 1
     tls_verify: bool | str = True  # a string is the path of a CA file
     tags: tuple[str, ...] = ()
+    labels: tuple[str, ...] = ()
+    meta: tuple[tuple[str, str], ...] = ()  # pairs of key and value
 
     @property
     def url(self) -> CheckUrl | None:

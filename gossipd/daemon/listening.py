@@ -7,40 +7,46 @@ import logging
 import os
 
 from gossipd.config.schema import Config
-from gossipd.config.sections import DNS_PORT
-from gossipd.core.addresses import WILDCARDS, Address
+from gossipd.config.sections import API_PORT, DNS_PORT, ApiSection
+from gossipd.core.addresses import WILDCARDS, Address, is_loopback
 from gossipd.daemon.access import Permissions, read_permissions
 from gossipd.daemon.address.advertise import bind_address, resolve
 from gossipd.daemon.health.faults import Fault, Faults
-from gossipd.daemon.net.sockets import BindError, TcpListener, UdpPort, bind_gossip
+from gossipd.daemon.net.sockets import BindError, TcpListener, UdpPort, bind_gossip, bind_tcp
 from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
 from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
 
-_DNS_BIND_ADVICE: dict[int | None, str] = {
+_BIND_ADVICE: dict[int | None, str] = {
     errno.EADDRINUSE: "Choose another port, or find the program that uses it with: ss -lntup",
     errno.EADDRNOTAVAIL: "This machine does not have that address now. As a service, gossipd retries until it does",
-    errno.EACCES: "gossipd has no privilege for ports below 1024. Let a resolver such as dnsmasq forward to it",
+    errno.EACCES: "gossipd has no privilege for ports below 1024",
+}
+_DNS_BIND_ADVICE = _BIND_ADVICE | {
+    errno.EACCES: f"{_BIND_ADVICE[errno.EACCES]}. Let a resolver such as dnsmasq forward to it"
 }
 
 log = logging.getLogger("gossipd.app")
 
 
 class ListeningSockets:
-    """The UDP and TCP sockets for gossip and for DNS, and the RPC listeners."""
+    """The UDP and TCP sockets for gossip and for DNS, and the listeners for the API and for RPC."""
 
     def __init__(self, config: Config, store: SocketStore, rpc_needs_key: bool) -> None:
         """Bind the sockets, or take them from `store`. On failure, close them all and raise GossipdError."""
         self._store = store
         self.rpc: list[RpcListener] = []
         self.dns: tuple[UdpPort, TcpListener] | None = None
+        self.api: TcpListener | None = None
         try:
             self.udp, self.tcp = bind_gossip(bind_address(config), store)
             try:
                 if config.dns.bind:
                     self.dns = _bind_dns(config.dns.bind, store)
+                if config.api.bind:
+                    self.api = _bind_api(config.api, store)
                 self._bind_rpc(config, rpc_needs_key)
             except BaseException:
                 self.close()
@@ -104,6 +110,8 @@ class ListeningSockets:
         self.tcp.close()
         for sock in self.dns or ():
             sock.close()
+        if self.api:
+            self.api.close()
         for listener in self.rpc:
             listener.close(keep_file=may_restart and self._store.is_persistent)
 
@@ -116,5 +124,20 @@ def _bind_dns(text: str, store: SocketStore) -> tuple[UdpPort, TcpListener]:
             raise GossipdError('needs one address such as "127.0.0.1", not all addresses')
         return bind_gossip(address, store.with_prefix("dns-"))
     except GossipdError as error:
-        advice = _DNS_BIND_ADVICE.get(error.number) if isinstance(error, BindError) else None
-        raise GossipdError(f"dns.bind: {error}. {advice}" if advice else f"dns.bind: {error}") from None
+        raise _bind_error("dns.bind", error, _DNS_BIND_ADVICE) from None
+
+
+def _bind_api(settings: ApiSection, store: SocketStore) -> TcpListener:
+    """Bind the listener of the API, or take it from `store`. Raises GossipdError."""
+    try:
+        address = resolve(settings.bind, API_PORT)
+        if not settings.token and not is_loopback(address[0]):  # Even localhost may resolve to another address.
+            raise GossipdError(f"needs api.token, since {address[0]} is not a loopback address")
+        return bind_tcp(address, store.with_prefix("api-"))
+    except GossipdError as error:
+        raise _bind_error("api.bind", error, _BIND_ADVICE) from None
+
+
+def _bind_error(setting: str, error: GossipdError, advice_by_errno: dict[int | None, str]) -> GossipdError:
+    advice = advice_by_errno.get(error.number) if isinstance(error, BindError) else None
+    return GossipdError(f"{setting}: {error}. {advice}" if advice else f"{setting}: {error}")

@@ -10,8 +10,7 @@ import dns.query
 import pytest
 
 from gossipd.config.sections import DNS_PORT
-from gossipd.daemon.dns.server import SOCKET_BUFFER_BYTES
-from gossipd.daemon.net.sockets import is_address_missing
+from gossipd.daemon.net.sockets import CLIENT_BUFFER_BYTES, is_address_missing
 from tests.support.name_server import WEB, ask, summary
 from tests.support.netns import Network
 from tests.support.processes import ROOT, WAIT_S, Gossipd, Lab, free_host, wait_until
@@ -141,6 +140,6 @@ def test_the_kernel_buffers_of_a_connection_are_limited(lab):
     server.start()
     with machine.inside(), socket.create_connection((machine.host, DNS_PORT), WAIT_S):
         # The kernel doubles the requested size.
-        sizes = (f"rb{2 * SOCKET_BUFFER_BYTES},", f"tb{2 * SOCKET_BUFFER_BYTES},")
+        sizes = (f"rb{2 * CLIENT_BUFFER_BYTES},", f"tb{2 * CLIENT_BUFFER_BYTES},")
         listing = ("ss", "-tnm", f"sport = :{DNS_PORT}")
         wait_until(lambda: all(size in machine.run(*listing) for size in sizes), "both buffers are limited")

@@ -309,7 +309,7 @@ def test_make_install_warns_if_the_daemon_or_its_service_could_not_start():
         python = make_venv(Path(directory, "venv"))
         done = make("install-serf", f"PYTHON={python}", f"PREFIX={directory}")
     assert done.returncode == 0 and f"its sandbox hides {python}" in done.stderr
-    assert "cannot import cryptography, dns, msgpack, sdnotify, tomli_w, trio" in done.stderr
+    assert "cannot import cryptography, dns, h11, msgpack, sdnotify, tomli_w, trio" in done.stderr
 
 
 @pytest.mark.slow

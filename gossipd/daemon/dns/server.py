@@ -6,7 +6,6 @@ In each round of the event loop, UDP gets one turn of TURN_S, and all TCP connec
 from __future__ import annotations
 
 import logging
-import socket
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
@@ -14,16 +13,13 @@ from random import Random
 
 import trio
 
-from gossipd.config.sections import DnsSection
 from gossipd.core.addresses import Address, format_address, is_loopback
 from gossipd.core.dns.responder import LOOPBACK_BYTES_MAX, NETWORK_BYTES_MAX, QUERY_BYTES_MAX, respond
 from gossipd.daemon.dns.view import CurrentZones
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.transport import accept_stream
 from gossipd.daemon.health.faults import Fault
-from gossipd.daemon.net.sockets import BATCH_MAX, TcpListener, UdpPort, is_address_missing
-from gossipd.daemon.readiness import ViewReadiness
-from gossipd.daemon.services.catalog import CurrentCatalog
+from gossipd.daemon.net.sockets import BATCH_MAX, TcpListener, UdpPort, is_address_missing, limit_buffers
 from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
@@ -33,7 +29,6 @@ BACKLOG_S = 2.0  # An overloaded server drops older queries, so that it recovers
 CONNECTIONS_MAX = 64  # A further connection replaces the one that has gone longest without a response.
 IDLE_S = 5.0  # A connection has this long to send a whole query and to take the response.
 CLOSE_GRACE_S = 0.1  # When the daemon stops, open connections have this long for a query that is on its way.
-SOCKET_BUFFER_BYTES = 64 * 1024  # The kernel would let each buffer of a connection grow to megabytes.
 ADDRESS_GRACE_S = 5.0  # The server's address may be missing for this long before it is a fault.
 
 _LENGTH_BYTES = 2  # On TCP, each message is preceded by its length.
@@ -144,7 +139,7 @@ class NameServer:
         """Answer the queries on a stream in order, until it ends, idles or carries anything but a query."""
         try:
             with connection, suppress(trio.BrokenResourceError):
-                _limit_buffers(stream)
+                limit_buffers(stream)
                 received = bytearray()
                 while query := await _read_query(stream, received):
                     await self._zones.wait_until_settled()
@@ -157,12 +152,6 @@ class NameServer:
         finally:
             self._connections.discard(connection)
             await trio.aclose_forcefully(stream)
-
-
-def _limit_buffers(stream: trio.abc.Stream) -> None:
-    if isinstance(stream, trio.SocketStream):
-        for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):
-            stream.setsockopt(socket.SOL_SOCKET, option, SOCKET_BUFFER_BYTES)
 
 
 async def _read_query(stream: trio.abc.Stream, received: bytearray) -> bytes:
@@ -179,16 +168,13 @@ async def _read_query(stream: trio.abc.Stream, received: bytearray) -> bytes:
 
 async def run_dns(
     engine: Engine,
-    catalog: CurrentCatalog,
-    readiness: ViewReadiness,
-    settings: DnsSection,
+    zones: CurrentZones,
     udp: UdpPort,
     tcp: TcpListener,
     *,
     task_status: trio.TaskStatus[NameServer] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run the name server until it is closed or cancelled. `nursery.start` returns the server."""
-    zones = CurrentZones(engine, catalog, readiness, settings)
     async with open_tasks(engine.guard) as connections, open_tasks(engine.guard) as listeners:
         server = NameServer(engine, zones, udp, tcp, connections, listeners.cancel_scope)
         engine.faults.add_poll(server.poll_faults)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import trio
 
 from gossipd.core.serf.blobs import bodies, outputs
+from gossipd.core.services import labels
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.exchange import Dialer
 from gossipd.daemon.net.sockets import Connect
@@ -15,7 +16,7 @@ TCP_PINGS_MAX = 128
 # This many outgoing push/pulls may run at once.
 SYNCS_MAX = 64
 # The core starts no more fetches than this.
-FETCHES_MAX = outputs.FETCHES_MAX + bodies.AWAITED_MAX
+FETCHES_MAX = outputs.FETCHES_MAX + bodies.AWAITED_MAX + labels.FETCHES_MAX
 
 
 async def run_prober(

@@ -29,6 +29,7 @@ DATAGRAM_BYTES_MAX = 65536  # This is the size of memberlist's receive buffer.
 BATCH_MAX = 64  # After this many datagrams, other tasks get to run.
 REFUSALS_MAX = 64  # At most this many entries of the error queue are read in one call.
 RECEIVE_BUFFER_BYTES = 4 << 20  # We request this size, and the kernel caps it at net.core.rmem_max.
+CLIENT_BUFFER_BYTES = 64 * 1024  # The kernel would let each buffer of a client's connection grow to megabytes.
 BACKLOG = 1024  # This many connections may wait to be accepted.
 FIRST_BYTE_WAIT_S = 3
 """The kernel holds a connection back until its first data arrives, at most for so long. When hundreds of members
@@ -295,6 +296,13 @@ class TcpListener:
 
     def close(self) -> None:
         self._sock.close()
+
+
+def limit_buffers(stream: trio.abc.Stream) -> None:
+    """Limit the kernel's memory for the connection of a client."""
+    if isinstance(stream, trio.SocketStream):
+        for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):
+            stream.setsockopt(socket.SOL_SOCKET, option, CLIENT_BUFFER_BYTES)
 
 
 async def connect_tcp(to: Address) -> trio.abc.Stream:

@@ -303,6 +303,7 @@ class Reloader:
             applied.append(SERVICE)
         # This happens in the same step as the change of handlers, because members rely on the tags for `once`.
         if (managed := config.managed_tags()) != self._settings.config.managed_tags():
+            steps.append(partial(self._engine.node.serf.blobs.pin, config.labels_blob()))
             replace_tags = partial(self._engine.node.serf.local_node.replace_managed_tags, managed)
             steps.append(partial(self._engine.run_in_core, replace_tags))
         for step in steps:

@@ -49,7 +49,7 @@ def sandbox_warnings(config: Config, files: Iterable[str]) -> Iterator[str]:
 
 def port_warnings(config: Config, lowest: int) -> Iterator[str]:
     """Yield a warning for each port to listen on that is below the `lowest` one that the service can bind."""
-    for section, key in (("network", "bind"), ("dns", "bind"), ("rpc", "tcp")):
+    for section, key in (("network", "bind"), ("dns", "bind"), ("api", "bind"), ("rpc", "tcp")):
         address = config.value(section, key)
         if address and 0 < (port := parse_address(address, 0)[1]) < lowest:
             yield (

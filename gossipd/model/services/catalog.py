@@ -300,6 +300,18 @@ class Catalog(Generic[M]):
         """Return True if any member announces this service, even one that has left."""
         return service in self._services
 
+    def member_names(self) -> Collection[str]:
+        return self._members.keys()
+
+    def member(self, name: str) -> M | None:
+        return self._members.get(name)
+
+    def instances_on(self, name: str) -> list[Instance[M]]:
+        """Return those of the `instances` of all services that a known member has."""
+        member = self._members[name]
+        instances = (Instance(member, said, name in self.used(said.service)) for said in self._announced[name])
+        return list(filter(_is_listed, instances))
+
     def running(self, name: str) -> M | None:
         """Return the member with this name if it is `possibly_running`."""
         member = self._indexed.get(name)

@@ -4,6 +4,7 @@
     service:web=8080:down:refused   down, with a reason
     service:web=8080:drained        taken out by the administrator
     tags:web=canary,v2              the tags of this member's instance of web
+    blob:services=REFERENCE         where to get the labels of its services (core/services/labels.py)
     drain=yes, drain:web=yes        drains all services of the member, or one
     once:alert=yes                  the member has a handler with once = "alert"
 
@@ -18,6 +19,7 @@ from typing import NamedTuple
 
 SERVICE_PREFIX = "service:"
 TAGS_PREFIX = "tags:"
+LABELS_TAG = "blob:services"
 ONCE_PREFIX = "once:"
 DRAIN_ALL = "drain"
 DRAIN_PREFIX = "drain:"
@@ -117,7 +119,7 @@ def instance_tags(tags: Mapping[str, str], service: str) -> tuple[str, ...]:
 
 def is_from_settings(key: str) -> bool:
     """Return True for the kinds of tags that the daemon derives from its services and handlers."""
-    return key.startswith((SERVICE_PREFIX, TAGS_PREFIX, ONCE_PREFIX))
+    return key == LABELS_TAG or key.startswith((SERVICE_PREFIX, TAGS_PREFIX, ONCE_PREFIX))
 
 
 def is_managed(key: str) -> bool:

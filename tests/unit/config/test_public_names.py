@@ -15,6 +15,7 @@ SETTING_NAMES = """
     join.seeds join.retry_interval join.retry_max join.replay
     discovery.cluster discovery.interfaces discovery.ipv4 discovery.ipv6
     dns.bind dns.domain dns.addresses_max
+    api.bind api.token api.datacenter
     rpc.socket rpc.tcp rpc.auth_key rpc.read rpc.event rpc.admin
     encryption.key encryption.keyring_file encryption.label encryption.verify_incoming encryption.verify_outgoing
     snapshot.path snapshot.rejoin_after_leave snapshot.flush_interval snapshot.recovery_interval
@@ -34,7 +35,7 @@ SETTING_NAMES = """
     handler.on handler.run handler.user handler.needs handler.signers handler.queue handler.timeout
     handler.interval handler.after handler.remind handler.once
     handler.unsafe_names
-    service.name service.port service.tags
+    service.name service.port service.tags service.labels service.meta
     service.http service.tls_verify service.run service.user service.unit
     service.interval service.timeout service.fall service.rise
 """.split()

@@ -1,4 +1,4 @@
-"""Transfers data that does not fit a packet: long outputs of scripts, and the bodies of large or signed queries.
+"""Transfers data that does not fit a packet: long outputs, the bodies of large or signed queries, and labels.
 
 A node keeps such a *blob* in memory for a while, and sends a reference to it (see references.py). Another node fetches
 the blob over TCP when it is ready for it, so no node receives data that it has not asked for. The request is a user
@@ -82,6 +82,14 @@ class Blobs:
         self._timers = timers
         self._kept: dict[bytes, bytes] = {}  # By reference, oldest first.
         self._kept_bytes = 0
+        self._pinned: dict[bytes, bytes] = {}
+
+    def pin(self, blob: bytes) -> None:
+        """Keep a blob until the next one is pinned, whatever the limits. With b"", none is."""
+        self._pinned = {reference_to(blob): blob} if blob else {}
+
+    def _find(self, reference: bytes) -> bytes | None:
+        return self._pinned.get(reference) or self._kept.get(reference)
 
     def keep(self, blob: bytes, now: float) -> bytes:
         """Keep a blob of 1 to BLOB_BYTES_MAX bytes for other nodes to fetch, and return its reference."""
@@ -104,7 +112,7 @@ class Blobs:
 
     def reply_to(self, request: User) -> bytes:
         """Return the encoded reply to a request for a blob."""
-        return encode_fetch_reply(self._kept.get(request.payload.removeprefix(FETCH)))
+        return encode_fetch_reply(self._find(request.payload.removeprefix(FETCH)))
 
     def fetch(
         self, name: str, reference: bytes, deadline: float, on_fetched: OnFetched, now: float, out: list[Effect]
@@ -114,8 +122,8 @@ class Blobs:
         The address comes from the member list and never from a message, so no message can direct the connection.
         """
         member = self._roster.table.get(name)
-        if reference in self._kept:
-            on_fetched(self._kept[reference], now, out)
+        if blob := self._find(reference):
+            on_fetched(blob, now, out)
         elif member is self._memberlist.local:
             on_fetched(FetchFailure(GONE, is_final=True), now, out)
         elif member is None or not member.is_up:

@@ -19,11 +19,10 @@ from gossipd.ctl.commands.web.bounded_http import BoundedHandler, BoundedServer
 from gossipd.ctl.commands.web.data import error_data
 from gossipd.ctl.commands.web.document import render_page
 from gossipd.ctl.commands.web.feed import Feed, compress
+from gossipd.model.loopback_host import LOOPBACK_HOST
 from gossipd.text import printable
 
 HOST = "127.0.0.1"
-# Any other Host header means DNS rebinding: the name of another site resolves to the loopback address.
-LOOPBACK_HOST = re.compile(r"(?:localhost|127(?:\.[0-9]{1,3}){3}|\[::1\])(?::(?P<port>[0-9]{1,5}))?", re.IGNORECASE)
 PROTECTIVE_HEADERS = {
     "Cache-Control": "no-store",
     "Content-Security-Policy": "frame-ancestors 'none'",  # the page's own policy cannot say this

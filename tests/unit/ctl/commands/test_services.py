@@ -296,8 +296,8 @@ def test_the_tags_of_instances_are_in_the_table_in_json_and_in_templates(ctl, da
     assert [one["tags"] for one in json.loads(ctl("services", "--json")[1])["services"]] == [["canary", "v2"], []]
     template = tmp_path / "template"
     template.write_text('{% for m in members if "v2" in m.service.tags %}{{ m.service.tags | join("+") }}{% endfor %}')
-    status, text, errors = ctl("render", "--service", "web", str(template))
-    assert (status, text.strip(), errors) == (0, "canary+v2", "")
+    assert ctl("render", "--service", "web", str(template), str(tmp_path / "file"))[0] == 0
+    assert (tmp_path / "file").read_text().strip() == "canary+v2"
 
 
 def test_setting_an_invalid_tag_of_an_instance_by_hand_causes_a_warning(ctl, shop):

@@ -20,7 +20,7 @@ from gossipd.daemon.dns.server import (
     TURN_S,
     run_dns,
 )
-from gossipd.daemon.dns.view import HOLD_S
+from gossipd.daemon.dns.view import HOLD_S, CurrentZones
 from gossipd.model.troubles import TroubleCause
 from tests.support.memory import MemoryNetwork
 from tests.support.name_server import framed, parse, providers, query, summary
@@ -58,7 +58,7 @@ async def running(cluster=None, host="127.0.0.1"):
     cluster = bench.cluster
     with trio.fail_after(1000):
         async with trio.open_nursery() as nursery:
-            arguments = cluster, cluster.catalog, cluster, DnsSection(), bench.port, bench.port
+            arguments = cluster, CurrentZones(cluster, cluster.catalog, cluster, DnsSection()), bench.port, bench.port
             bench.server = await nursery.start(run_dns, *arguments)
             yield bench
             nursery.cancel_scope.cancel()

@@ -296,13 +296,14 @@ async def test_a_reload_disturbs_only_the_subsystems_whose_settings_have_changed
 @in_virtual_time
 async def test_a_new_service_is_announced_and_listed_as_applied(monkeypatch):
     monkeypatch.setattr(reload, "in_thread", call_without_thread)
-    engine, latest = an_engine(), Config(services=(Service("web", 80),))
-    managed = {}
+    engine, latest = an_engine(), Config(services=(Service("web", 80, labels=("a",)),))
+    managed, pinned = {}, []
+    engine.node.serf.blobs = SimpleNamespace(pin=pinned.append)
     engine.node.serf.local_node = SimpleNamespace(
         tags={}, managed_tags=managed, replace_managed_tags=lambda tags, now, out: managed.update(tags)
     )
     assert (await a_reloader(lambda: latest, engine=engine)[0].reload()).applied == ["service"]
-    assert [*managed] == ["service:web"]
+    assert [*managed] == ["service:web", "blob:services"] and pinned == [latest.labels_blob()]
 
 
 @in_virtual_time

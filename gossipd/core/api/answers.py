@@ -1,0 +1,152 @@
+"""Selects the documents of an answer from the directory.
+
+The functions yield once for each entry that they examine, with no parts if it does not match, so that the caller can
+divide the work evenly.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import chain
+
+from gossipd import __version__
+from gossipd.core.addresses import format_address
+from gossipd.core.api.directory import Directory
+from gossipd.core.api.documents import InstanceEntry, Labels, NodeEntry, Parts, encode
+from gossipd.core.api.requests import ANY_STATE, Route, Selection
+from gossipd.core.swim.table import Member
+
+CHUNK_BYTES = 32 << 10
+"""A body is put together in pieces of about this size, while it is sent."""
+
+_COMMA = (b",",)
+
+
+class Body:
+    """The body of an answer. It only refers to the entries' documents, so a slow client holds little memory."""
+
+    def __init__(self) -> None:
+        self.size = 0
+        self.chunks: list[list[Parts]] = []
+        self._chunk_ends_at = 0
+
+    def extend(self, items: Iterable[Parts]) -> None:
+        for parts in filter(None, items):
+            if self.size >= self._chunk_ends_at:
+                self.chunks.append([])
+                self._chunk_ends_at = self.size + CHUNK_BYTES
+            self.chunks[-1].append(parts)
+            self.size += sum(map(len, parts))
+
+    @property
+    def is_empty(self) -> bool:
+        return self.size <= len(b"null") and join(self.chunks[0]) in (b"[]", b"{}", b"null")
+
+
+def join(chunk: Iterable[Parts]) -> bytes:
+    return b"".join(chain.from_iterable(chunk))
+
+
+def answer(directory: Directory, selection: Selection, own: Member) -> Iterable[Parts]:
+    """Return the parts of the answer, lazily. The directory must not be updated until all have been read."""
+    match selection.route:
+        case Route.HEALTH:
+            return _array(one.health_document if one else () for one in _instances(directory, selection))
+        case Route.SERVICE:
+            return _array(one.catalog_document if one else () for one in _instances(directory, selection))
+        case Route.CHECKS:
+            return _array(_checks(_instances(directory, selection), ANY_STATE))
+        case Route.STATE:
+            return _array(_all_checks(directory, selection))
+        case Route.SERVICES:
+            return _services(directory, selection)
+        case Route.NODES:
+            nodes = (directory.nodes[name].node for name in sorted(directory.nodes))
+            return _array((node.document,) if _has_meta(node, selection) else () for node in nodes)
+        case Route.NODE:
+            return [encode(_node(directory, selection.name))]
+        case Route.MEMBERS:
+            return _array(directory.members[name] for name in sorted(directory.members))
+        case Route.SELF:
+            config = {"Datacenter": directory.datacenter, "NodeName": own.name, "Version": __version__}
+            return [encode({"Config": config, "Meta": directory.node_entry(own).meta})]
+        case Route.DATACENTERS:
+            return [encode([directory.datacenter])]
+        case Route.LEADER:
+            return [encode(format_address(own.address))]
+
+
+def _array(items: Iterable[Parts]) -> Iterator[Parts]:
+    yield (b"[",)
+    separator: Parts = ()
+    for item in items:
+        if item:
+            yield separator
+            separator = _COMMA
+        yield item
+    yield (b"]",)
+
+
+def _has_meta(node: NodeEntry, selection: Selection) -> bool:
+    return node.meta.items() >= selection.node_meta
+
+
+def _instances(directory: Directory, selection: Selection) -> Iterator[InstanceEntry | None]:
+    """Yield the instances of the selected service, with None in place of those that do not match."""
+    instances = directory.by_service.get(selection.name, {})
+    for name in sorted(instances):
+        one = instances[name]
+        matches = _has_meta(one.node, selection) and all(map(one.has_tag, selection.tags))
+        yield one if matches and (one.used or not selection.passing) else None
+
+
+def _checks(instances: Iterable[InstanceEntry | None], state: str) -> Iterator[Parts]:
+    for one in instances:
+        if one:
+            yield from (parts if state in (ANY_STATE, status) else () for status, parts in one.check_documents)
+        else:
+            yield ()
+
+
+def _all_checks(directory: Directory, selection: Selection) -> Iterator[Parts]:
+    for name in sorted(directory.nodes):
+        check = directory.nodes[name]
+        matches = _has_meta(check.node, selection)
+        yield check.document if matches and selection.name in (ANY_STATE, check.status) else ()
+        if matches:
+            yield from _checks(directory.by_node.get(name, {}).values(), selection.name)
+
+
+def _services(directory: Directory, selection: Selection) -> Iterator[Parts]:
+    """Yield the object that has the tags and labels of all selected instances, by service."""
+    yield (b"{",)
+    separator: Parts = ()
+    for service in sorted(directory.by_service.keys() - directory.omitted):
+        kinds: dict[tuple[tuple[str, ...], Labels], None] = {}
+        for one in _instances(directory, selection._replace(name=service)):
+            if one:
+                kinds[one.tags, one.labels] = None
+            yield ()
+        if kinds:
+            yield (*separator, *encode(service), b":")
+            yield from _array(_unique(chain.from_iterable(tags + labels.texts for tags, labels in kinds)))
+            separator = _COMMA
+    yield (b"}",)
+
+
+def _unique(texts: Iterable[str]) -> Iterator[Parts]:
+    seen = set()
+    for text in texts:
+        yield () if text in seen else encode(text)
+        seen.add(text)
+
+
+def _node(directory: Directory, name: str) -> object:
+    """Return a node with its services, or None. The case of the name matters only if it tells members apart."""
+    lowercase = name.lower()
+    namesakes = (check for other, check in directory.nodes.items() if other.lower() == lowercase)
+    check = directory.nodes.get(name) or next(namesakes, None)
+    if check is None:
+        return None
+    instances = directory.by_node.get(check.node.name, {})
+    return {"Node": check.node.document, "Services": {key: one.service_fields() for key, one in instances.items()}}

@@ -1,0 +1,39 @@
+"""Decides which HTTP requests may read the API."""
+
+from __future__ import annotations
+
+from hmac import compare_digest
+from http import HTTPStatus
+
+import h11
+
+from gossipd.config.sections import ApiSection
+from gossipd.core.api.requests import Refusal, Request, parse_request, split_target
+from gossipd.model.loopback_host import LOOPBACK_HOST
+from gossipd.text import to_bytes, to_text
+
+READ_ONLY = (
+    "this API is read-only, and has no key-value store or sessions; define a service with [[service]] in gossipd's "
+    "settings, and take it out with: gossipctl drain"
+)
+
+
+def admit(head: h11.Request, settings: ApiSection) -> Request:
+    """Return what a request asks for. Raises Refusal."""
+    headers = dict(head.headers)
+    path, parameters = split_target(to_text(head.target))
+    if b"origin" in headers or headers.get(b"sec-fetch-site", b"none") != b"none":
+        raise Refusal(HTTPStatus.FORBIDDEN, "web pages may not use this API; for a browser, run: gossipctl web")
+    if settings.token:
+        scheme, _, credentials = headers.get(b"authorization", b"").partition(b" ")
+        bearer = credentials.strip() if scheme.lower() == b"bearer" else b""
+        token = headers.get(b"x-consul-token") or bearer or to_bytes(parameters.get("token", [""])[0])
+        if not compare_digest(token, to_bytes(settings.token)):
+            raise Refusal(HTTPStatus.FORBIDDEN, "the token is wrong or missing; send api.token as X-Consul-Token")
+    elif not LOOPBACK_HOST.fullmatch(to_text(headers.get(b"host", b""))):
+        raise Refusal(HTTPStatus.FORBIDDEN, "without api.token, the Host must be localhost or a loopback address")
+    if head.method != b"GET":
+        raise Refusal(HTTPStatus.METHOD_NOT_ALLOWED, READ_ONLY)
+    if b"transfer-encoding" in headers or headers.get(b"content-length", b"").strip(b"0"):
+        raise Refusal(HTTPStatus.BAD_REQUEST, "a request may not have a body; put its parameters into the URL")
+    return parse_request(path, parameters, settings.datacenter)

@@ -1,0 +1,243 @@
+"""The API subsystem: serves a read-only part of Consul's HTTP API, in turns that keep probes on time.
+
+In each round of the event loop, one connection parses its input, one reads the view, and a few send a chunk.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from http import HTTPStatus
+from math import inf
+
+import h11
+import trio
+
+from gossipd.config.sections import ApiSection
+from gossipd.core.addresses import format_address
+from gossipd.core.api.answers import Body, join
+from gossipd.core.api.label_store import LabelStore
+from gossipd.core.api.requests import Refusal, Request
+from gossipd.daemon.api.access import admit
+from gossipd.daemon.api.labels import LabelsFile, drop_unclaimed, poll_missing
+from gossipd.daemon.api.view import ApiView
+from gossipd.daemon.dns.view import CurrentZones
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.gossip.transport import accept_stream
+from gossipd.daemon.net.sockets import TcpListener, limit_buffers
+from gossipd.daemon.services.catalog import CurrentCatalog
+from gossipd.daemon.tasks import Tasks, open_tasks
+
+CONNECTIONS_MAX = 1024  # Prometheus holds one for each service and job.
+REFUSED_MAX = 64  # This many further connections get status 429 at once. The rest are closed.
+HEAD_BYTES_MAX = 16 << 10
+HEAD_S = 5.0  # A request must be complete this long after its first byte.
+IDLE_S = 30.0
+RESPONSE_S = 30.0
+LINGER_S = 1.0  # After the last response, input is discarded for this long. Closing would reset the connection.
+CLOSE_GRACE_S = 0.5  # When the daemon stops, the last responses have this long.
+SENDERS_MAX = 16
+
+log = logging.getLogger("gossipd.api")
+
+
+class ApiServer:
+    """Serves the view on a TCP listener."""
+
+    def __init__(self, engine: Engine, view: ApiView, settings: ApiSection, file: LabelsFile | None) -> None:
+        self._engine = engine
+        self._view = view
+        self._settings = settings
+        self._file = file
+        self._connections = 0
+        self._refused = 0
+        self._parsing_turn = trio.Lock()
+        self._sending_turn = trio.CapacityLimiter(SENDERS_MAX)
+        self._waits: set[trio.CancelScope] = set()
+        self._is_closing = False
+
+    async def close(self) -> None:
+        """Stop accepting, and answer the waiting requests.
+
+        Their clients then reconnect at once, to the socket that systemd keeps. After an error, they would pause.
+        """
+        self._is_closing = True
+        for scope in self._waits:
+            scope.cancel()
+        with trio.move_on_after(CLOSE_GRACE_S):
+            while self._connections:
+                await trio.sleep(CLOSE_GRACE_S / 50)
+        if self._file:
+            await self._file.flush()
+
+    @contextmanager
+    def _waiting(self, timeout_s: float) -> Iterator[None]:
+        """Cancel the block after this time, or when the server closes."""
+        with trio.move_on_after(0 if self._is_closing else timeout_s) as scope:
+            self._waits.add(scope)
+            try:
+                yield
+            finally:
+                self._waits.remove(scope)
+
+    async def accept_connections(self, listener: TcpListener, tasks: Tasks) -> None:
+        """Accept connections until the server closes, and serve each in its own task."""
+        with self._waiting(inf):
+            while True:
+                stream, _ = await accept_stream(self._engine, listener, "API clients")
+                if self._connections < CONNECTIONS_MAX:
+                    self._connections += 1
+                    tasks.start(self._serve, stream)
+                else:
+                    tasks.start(self._turn_away, stream)
+
+    async def _serve(self, stream: trio.abc.Stream) -> None:
+        http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
+        try:
+            with suppress(trio.BrokenResourceError, trio.TooSlowError):
+                limit_buffers(stream)
+                while await self._exchange(stream, http) and await self._wait_for_request(stream, http):
+                    http.start_next_cycle()
+        finally:
+            self._connections -= 1
+            await trio.aclose_forcefully(stream)
+
+    async def _turn_away(self, stream: trio.abc.Stream) -> None:
+        self._refused += 1
+        refusal = Refusal(HTTPStatus.TOO_MANY_REQUESTS, f"the API has {CONNECTIONS_MAX} connections; close some")
+        try:
+            with suppress(trio.BrokenResourceError, trio.TooSlowError):
+                if self._refused <= REFUSED_MAX:
+                    await self._refuse(stream, h11.Connection(h11.SERVER), refusal)
+        finally:
+            self._refused -= 1
+            await trio.aclose_forcefully(stream)
+
+    async def _wait_for_request(self, stream: trio.abc.Stream, http: h11.Connection) -> bool:
+        """Wait for the first byte of a further request, and return False if there is none."""
+        if not http.trailing_data[0]:
+            with self._waiting(IDLE_S):
+                await _receive(stream, http)
+        return bool(http.trailing_data[0])
+
+    async def _exchange(self, stream: trio.abc.Stream, http: h11.Connection) -> bool:
+        """Read a request and respond. Return True if another may follow."""
+        try:
+            request = await self._read_request(stream, http)
+            if request is None:
+                return False
+            index, body = await self._answer(stream, http, request)
+        except Refusal as refusal:
+            # The traceback would keep the parsed headers, which can take half a megabyte.
+            refusal.__traceback__ = refusal.__context__ = None
+            await self._refuse(stream, http, refusal)
+            return False
+        headers = {
+            "Content-Type": "application/json",
+            "X-Consul-Index": str(index),
+            "X-Consul-KnownLeader": "true",
+            "X-Consul-LastContact": "0",
+        }
+        if self._is_closing:
+            headers["Connection"] = "close"
+        await self._send(stream, http, HTTPStatus.OK, headers, body)
+        return http.our_state is h11.DONE
+
+    async def _read_request(self, stream: trio.abc.Stream, http: h11.Connection) -> Request | None:
+        """Return the next request, or None if the client has closed the connection. Raises Refusal."""
+        remaining_s = HEAD_S  # Waiting for a turn is not the client's fault, and does not count.
+        while remaining_s > 0:
+            async with self._parsing_turn:
+                try:
+                    event = http.next_event()
+                except h11.RemoteProtocolError:
+                    raise Refusal(HTTPStatus.BAD_REQUEST, "the request is not valid HTTP/1.1 without TLS") from None
+            if isinstance(event, h11.Request):
+                request = admit(event, self._settings)
+                http.next_event()  # This is the end of the request, which has no body.
+                return request
+            if event is not h11.NEED_DATA:
+                return None
+            if len(http.trailing_data[0]) >= HEAD_BYTES_MAX:
+                message = f"a request may have at most {HEAD_BYTES_MAX} bytes"
+                raise Refusal(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, message)
+            with trio.move_on_after(remaining_s) as scope:
+                await _receive(stream, http)
+            remaining_s = scope.deadline - trio.current_time()
+        raise Refusal(HTTPStatus.REQUEST_TIMEOUT, f"a request must arrive within {HEAD_S:.0f} seconds")
+
+    async def _answer(self, stream: trio.abc.Stream, http: h11.Connection, request: Request) -> tuple[int, Body]:
+        """Return the index and the body for a request, after its wait. Raises Refusal.
+
+        Any input ends the wait. Usually it shows that the client has gone, which must free its connection.
+        """
+        index, body = await self._view.read(request.selection)
+        if index != request.known_index:
+            return index, body
+        del body
+        with self._waiting(request.wait_s), self._view.until_changed(request.selection, index):
+            await _receive(stream, http)
+        return await self._view.read(request.selection)
+
+    async def _refuse(self, stream: trio.abc.Stream, http: h11.Connection, refusal: Refusal) -> None:
+        """Send a refusal as the last response of a connection."""
+        self._engine.count(f"api status {refusal.status.value}")
+        body = Body()
+        body.extend([(f"{refusal}\n".encode(),)])
+        headers = {"Content-Type": "text/plain; charset=utf-8", "Allow": "GET", "Connection": "close"}
+        with suppress(h11.LocalProtocolError):  # h11 rejects the body if the method is HEAD.
+            await self._send(stream, http, refusal.status, headers, body)
+        with self._waiting(LINGER_S):
+            if isinstance(stream, trio.abc.HalfCloseableStream):
+                await stream.send_eof()
+            while await stream.receive_some():
+                async with self._sending_turn:
+                    pass
+
+    async def _send(
+        self, stream: trio.abc.Stream, http: h11.Connection, status: HTTPStatus, headers: dict[str, str], body: Body
+    ) -> None:
+        """Send a response. Raises TooSlowError if the client does not take it in time."""
+        fields = [*headers.items(), ("Content-Length", str(body.size)), ("X-Content-Type-Options", "nosniff")]
+        with trio.fail_after(RESPONSE_S):
+            await stream.send_all(http.send(h11.Response(status_code=status, reason=status.phrase, headers=fields)))
+            for chunk in body.chunks:
+                async with self._sending_turn:
+                    data = http.send(h11.Data(data=join(chunk)))
+                await stream.send_all(data)
+                del data
+        http.send(h11.EndOfMessage())
+
+
+async def _receive(stream: trio.abc.Stream, http: h11.Connection) -> None:
+    """Pass input to the parser, which never gets more than HEAD_BYTES_MAX at a time."""
+    http.receive_data(bytes(await stream.receive_some(HEAD_BYTES_MAX - len(http.trailing_data[0]))))
+
+
+async def run_api(
+    engine: Engine,
+    catalog: CurrentCatalog,
+    zones: CurrentZones,
+    settings: ApiSection,
+    listener: TcpListener,
+    snapshot_path: str,
+    *,
+    task_status: trio.TaskStatus[ApiServer] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """Run the API until it is cancelled. `nursery.start` returns the server."""
+    labels = LabelStore(engine.node.serf.blobs)
+    file = LabelsFile(engine, labels, snapshot_path) if snapshot_path else None
+    view = ApiView(engine, catalog, zones, labels, settings.datacenter)
+    server = ApiServer(engine, view, settings, file)
+    engine.faults.add_poll(partial(poll_missing, engine, labels, view))
+    async with open_tasks(engine.guard) as tasks:
+        tasks.start_loop(view.follow_changes)
+        tasks.start_loop(engine.run_timers, labels)
+        tasks.start_loop(server.accept_connections, listener, tasks)
+        if file:
+            tasks.start_loop(file.save_changes)
+            tasks.start(drop_unclaimed, labels, view)
+        log.info("api listening address=%s", format_address(listener.address))
+        task_status.started(server)
