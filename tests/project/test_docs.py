@@ -8,7 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from gossipd.core.api import label_store, requests
+from gossipd.core.services.labels import FETCHES_MAX, LABELS_BYTES_MAX
 from gossipd.ctl.cli.arguments import parse
+from gossipd.daemon.api import server
 from tests.support.pages import anchor_of, block_of
 from tests.support.paths import ROOT
 
@@ -78,6 +81,7 @@ def test_guides_are_short():
         "last 1 MiB",
         "1,000,000 bytes",
         "700 KiB",
+        "16 KiB",
         "64 MiB",
         "32 MiB",
         "512 bytes",
@@ -91,6 +95,33 @@ def test_only_the_page_of_limits_states_a_limit(limit):
     manual = [page for page in ROOT.glob("docs/**/*.md") if page.stem != "architecture"]
     stating = [page.stem for page in manual if limit in " ".join(page.read_text().split())]
     assert stating == ["gossipd-limits.7"]
+
+
+def test_the_stated_limits_of_the_api_are_those_of_the_code():
+    limits = {
+        "`labels` and `meta` of one member": [LABELS_BYTES_MAX >> 10],
+        "connections": [server.CONNECTIONS_MAX, server.REFUSED_MAX],
+        "size of a request": [server.HEAD_BYTES_MAX >> 10, requests.PARAMETERS_MAX],
+        "time to send a request": [server.HEAD_S],
+        "time to read a response": [server.RESPONSE_S],
+        "idle time between requests": [server.IDLE_S],
+        "`wait` of a blocking query": [requests.WAIT_S / 60, requests.WAIT_MAX_S / 60],
+        "labels and meta of all members": [label_store.STORED_BYTES_MAX >> 20],
+        "fetches of labels": [FETCHES_MAX, label_store.FETCH_TIMEOUT_S, label_store.RETRY_MAX_S],
+    }
+    page = (ROOT / "docs/reference/gossipd-limits.7.md").read_text()
+    rows = dict(re.findall(r"^\| (.*) \| (.*) \|$", page, re.MULTILINE))
+    for what, figures in limits.items():
+        stated = [int(number) for number in re.findall(r"\d+", rows[what])]
+        assert stated[: len(figures)] == figures, what
+
+
+def test_the_pages_list_exactly_the_routes_of_the_api():
+    routes = {route.removeprefix("/v1/") for route in requests.Route}
+    reference = (ROOT / "docs/reference/gossipd-services.7.md").read_text()
+    assert set(re.findall(r"`((?:catalog|health|agent|status)/[a-z/]+)", reference)) == routes
+    rows = re.findall(r"^\| `(\w+/)` \| (.*)", (ROOT / "docs/from-consul.md").read_text(), re.MULTILINE)
+    assert {group + name for group, names in rows for name in re.findall(r"`([a-z/]+)", names)} == routes
 
 
 def test_the_first_screen_of_the_readme_has_the_commands_to_run_and_to_test():
