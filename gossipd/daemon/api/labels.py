@@ -89,12 +89,12 @@ class LabelsFile:
         replace_file(self._path, b"".join(b64encode(blob) + b"\n" for blob in blobs), FILE_MODE)
 
 
-async def drop_unclaimed(labels: LabelStore, view: ApiView) -> None:
+async def drop_unclaimed(engine: Engine, labels: LabelStore, view: ApiView) -> None:
     """Drop the saved blobs that no member needs, once the departed members of the snapshot are listed again."""
     while view.doubts.is_uncertain:
         await trio.sleep(RETURN_TIMEOUT_S)
     await trio.sleep(RETURN_TIMEOUT_S)
-    labels.drop_unclaimed()
+    engine.run_in_core(lambda now, out: labels.drop_unclaimed())
 
 
 def poll_missing(engine: Engine, labels: LabelStore, view: ApiView) -> None:

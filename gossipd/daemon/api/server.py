@@ -238,6 +238,6 @@ async def run_api(
         tasks.start_loop(server.accept_connections, listener, tasks)
         if file:
             tasks.start_loop(file.save_changes)
-            tasks.start(drop_unclaimed, labels, view)
+            tasks.start(drop_unclaimed, engine, labels, view)
         log.info("api listening address=%s", format_address(listener.address))
         task_status.started(server)

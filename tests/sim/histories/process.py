@@ -1,4 +1,4 @@
-"""The parts of the daemon that a history needs around a simulated node: snapshot, DNS, a generated file and status."""
+"""The parts of the daemon that a history needs around a simulated node: snapshot, DNS, API, a file and status."""
 
 from __future__ import annotations
 
@@ -8,13 +8,18 @@ from types import SimpleNamespace
 from gossipd.client.records import Member
 from gossipd.config.sections import DnsSection
 from gossipd.core.addresses import unpack_ip
+from gossipd.core.api.directory import Directory
+from gossipd.core.api.doubts import Doubts
+from gossipd.core.api.label_store import LabelStore
+from gossipd.core.api.requests import Route, Selection
 from gossipd.core.dns.messages import A
+from gossipd.core.dns.zones import Code
 from gossipd.core.serf.members.rejoin import AddressSource
 from gossipd.core.services.announcer import Announcer
 from gossipd.ctl.commands.render.selection import choose_members, keep_listed
 from gossipd.ctl.commands.render.service import providers_of, used_instances
 from gossipd.daemon.dns.view import CurrentZones
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.readiness import RETURN_TIMEOUT_S, ViewReadiness
 from gossipd.daemon.rpc.records import member_record
 from gossipd.daemon.services.catalog import CurrentCatalog, services_of
 from gossipd.daemon.services.troubles import ServiceTroubles
@@ -52,6 +57,9 @@ class Process:
         self._readiness = ViewReadiness(self, self.node.may_have_cluster)
         catalog = self._catalog = CurrentCatalog(self)
         self._zones = CurrentZones(self, catalog, self._readiness, DnsSection(domain="test"))
+        labels = LabelStore(serf.blobs)
+        self._directory = Directory(catalog.get(), labels, self.node.member, "dc1", 1)
+        self._doubts = Doubts(self._directory, labels, RETURN_TIMEOUT_S, world.now)
         self._services = ServiceTroubles(self, catalog, self._readiness, dict)
         self._saved_version = 0
         self._saved_at = world.now
@@ -101,6 +109,17 @@ class Process:
     def in_dns(self, service: str) -> list[str]:
         entry = self._zones.get().find((service.encode(), b"service", b"test"))
         return [unpack_ip(record.data) for record in entry.records.get(A, ())]
+
+    def api_agrees_with_dns(self, service: str) -> bool:
+        zones = self._zones.get()
+        while self._directory.is_outdated:
+            self._directory.update(2)
+        self._doubts.review(zones, self.clock())
+        entry = zones.find((service.encode(), b"service", b"test"))
+        used = {one.node.host for one in self._directory.by_service.get(service, {}).values() if one.used}
+        if self._doubts.about(Selection(Route.HEALTH, service), is_empty=not used):
+            return entry.code is Code.SERVFAIL
+        return entry.code is not Code.SERVFAIL and used == {unpack_ip(one.data) for one in entry.records.get(A, ())}
 
     def outdated_services(self) -> list[str]:
         """Return the services whose live instances differ between the catalog and one that is built anew."""

@@ -256,6 +256,8 @@ class Promises:
         for name in dict.fromkeys(observer.name for observer, _ in stable_s):
             outdated = self._processes[name].outdated_services()
             self._expect("3 DNS", not outdated, f"the catalog of {name} has missed a change of {outdated}")
+            agrees = all(map(self._processes[name].api_agrees_with_dns, self._processes[name].files))
+            self._expect("3 DNS", agrees, f"the API of {name} differs from its DNS")
         for promise, due_s, read in ("3 files", FILE_S, Process.in_file), ("3 DNS", DNS_S, Process.in_dns):
             views = {}
             for (observer, machine), seconds in stable_s.items():

@@ -8,6 +8,8 @@ from gossipd.config.check_url import HTTP_BYTES_MAX
 from gossipd.config.loader import handlers_in, load
 from gossipd.config.sections import CHECK_COUNT_MAX, UNIT_BYTES_MAX
 from gossipd.config.services import Service
+from gossipd.core.services.labels import LABELS_BYTES_MAX
+from gossipd.daemon.settings.check import readable_key_warnings
 from gossipd.daemon.settings.validation import validate
 from gossipd.errors import ConfigError
 
@@ -87,6 +89,11 @@ def test_a_name_is_unique_across_files(read):
         (WEB + "rise = 0", "from 1 to"),
         (WEB + f"fall = {CHECK_COUNT_MAX + 1}", "from 0 to 1000"),
         (WEB + 'tags = ["v1", "v2.1"]', "service.tags: expected .*, not 'v2.1'"),
+        (WEB + "meta = { version = 2 }", "service.meta: .* put quotes around 2"),
+        (WEB + "labels = [true]", "service.labels: expected a list of strings"),
+        ('[api]\nbind = ":8500"', "api.bind: needs api.token"),
+        ('[api]\ntoken = "my secret"', "api.token: expected [^']*$"),
+        ("[api]\nport = 8501", "api.port: .* bind = "),
         (WEB + 'tags = "canary"', "put square brackets around it"),
         ('[dns]\ndomain = ".internal"', "remove the leading dot"),
         ('[join]\nseeds = "web1"', "put square brackets around it"),
@@ -142,3 +149,28 @@ def test_the_tags_of_an_instance_leave_the_tag_of_its_service_as_earlier_version
         "service:db": "1:down:starting",
         "tags:web": "v2,canary",
     }
+
+
+@pytest.mark.parametrize(
+    ("texts", "bind"),
+    [([""], ""), (["[api]"], "127.0.0.1"), (['api.bind = "::1"', "[api]"], "::1"), (["[api]", 'api.bind = ""'], "")],
+)
+def test_the_table_alone_starts_the_api_on_loopback(read, texts, bind):
+    assert read(*texts).api.bind == bind
+
+
+def test_a_token_permits_any_address_and_must_not_be_public(read, tmp_path):
+    config = read('[api]\nbind = "0.0.0.0"\ntoken = "secret"')
+    (tmp_path / "0.toml").chmod(0o644)
+    assert len(list(readable_key_warnings(config))) == 1
+
+
+def test_labels_are_limited_and_equal_ones_give_equal_tags(read):
+    def tag(text):
+        return read(WEB + text).managed_tags()["blob:services"]
+
+    assert tag('meta = { a = "1", b = "2" }') == tag('[service.meta]\nb = "2"\na = "1"') != tag('meta = { a = "1" }')
+    longest = "x" * (LABELS_BYTES_MAX - 23)
+    assert len(tag(f'labels = ["{longest}"]')) == 48
+    with pytest.raises(ConfigError, match=f"of web take {LABELS_BYTES_MAX + 1} bytes"):
+        tag(f'labels = ["{longest}x"]')

@@ -1,0 +1,197 @@
+"""What the API answers, and when it declines to."""
+
+from __future__ import annotations
+
+from random import Random
+from uuid import UUID
+
+import pytest
+import trio
+
+from gossipd.core.api.requests import PARAMETERS_MAX
+from gossipd.daemon.api.view import BODIES_MAX
+from gossipd.daemon.readiness import RETURN_TIMEOUT_S
+from gossipd.model.stops import Stop, StopKind
+from tests.support.name_server import look_up, provider, summary
+from tests.support.virtual import in_virtual_time
+from tests.unit.daemon.api.fakes import DOWN, WEB, blob_of, read_response, request, running, web
+
+BLOB = blob_of("Rule=Host(`a`)", version="2")
+SHOP = (
+    web(1, blob=BLOB, tags={"tags:web": "canary,v2", "rack": "r:1", "service:db": "5432:down:timeout"}),
+    web(2, DOWN, tags={"tags:web": "v2", "rack": "r2"}),
+    web(3, tags={"drain": "yes"}),
+    web(4, status="failed"),
+    web(5, status="left"),
+)
+LISTS = ("catalog/services", "catalog/nodes", "health/state/any", "agent/members", "catalog/node/web1")
+
+
+@in_virtual_time
+async def test_an_instance_has_the_fields_that_consuls_clients_read():
+    async with running(*SHOP, served=[BLOB], datacenter="fra") as api:
+        entry, other, *_ = (await api.get()).body
+        assert UUID(entry["Node"]["ID"]) != UUID(other["Node"]["ID"])
+        node = {"ID": entry["Node"]["ID"], "Node": "web1", "Address": "10.0.0.1", "Datacenter": "fra"}
+        node["TaggedAddresses"] = {"lan": "10.0.0.1"}
+        service = {"ID": "web", "Tags": ["canary", "v2", "Rule=Host(`a`)"], "Address": "", "Port": 80}
+        service |= {"Meta": {"version": "2"}, "Weights": {"Passing": 1, "Warning": 1}}
+        assert entry["Node"] == node | {"Meta": {"rack": "r:1"}}
+        assert entry["Service"] == service | {"Service": "web"}
+        flat = node | {"NodeMeta": {"rack": "r:1"}, "ServiceName": "web"}
+        assert (await api.get("catalog/service/web")).body[0] == flat | {f"Service{k}": v for k, v in service.items()}
+        assert (await api.get("catalog/node/WEB1")).body["Services"]["web"] == entry["Service"]
+        assert (await api.get("health/checks/web")).body[0] == entry["Checks"][1]
+        assert (await api.get("agent/self?dc=FRA")).body["Config"]["Datacenter"] == "fra"
+
+
+@in_virtual_time
+async def test_only_unused_instances_are_critical():
+    async with running(*SHOP, served=[BLOB]) as api:
+        assert (await api.get()).worst == ["passing", "critical", "critical", "critical"]
+        assert (await api.get("health/service/db?passing")).worst == ["warning"]
+        critical = (await api.get("health/state/critical")).body
+        assert [(check["Node"], check["CheckID"]) for check in critical] == [
+            ("web2", "service:web"),
+            ("web3", "_service_maintenance:web"),
+            ("web4", "serfHealth"),
+            ("web4", "service:web"),
+        ]
+        assert critical[0]["Output"] == "connection refused"
+        assert [member["Status"] for member in (await api.get("agent/members")).body] == [1, 1, 1, 1, 4, 3]
+        assert [node["Node"] for node in (await api.get("catalog/nodes")).body] == "me web1 web2 web3 web4".split()
+
+
+@in_virtual_time
+async def test_filters_must_all_match():
+    async with running(*SHOP, served=[BLOB]) as api:
+        for query, numbers in {
+            "stale&cached=&filter=&tag=&passing=false": "1234",
+            "passing": "1",
+            "tag=V2": "12",
+            "tag=v2&tag=canary": "1",
+            "tag=rule%3Dhost(%60a%60)": "1",
+            "tag=v": "",
+            "node-meta=rack:r:1": "1",
+            "node-meta=rack:r:1&node-meta=rack:r2": "",
+            "node-meta=rack": "",
+        }.items():
+            assert (await api.get(f"health/service/WEB?{query}")).names == [f"web{one}" for one in numbers], query
+        for target, body in {
+            "catalog/services": {"db": [], "web": ["canary", "v2", "Rule=Host(`a`)"]},
+            "catalog/services?node-meta=rack:r2": {"web": ["v2"]},
+            "catalog/nodes?node-meta=rack:r3": [],
+            "health/state/warning?node-meta=rack:r2": [],
+            "health/service/none": [],
+            "catalog/node/none": None,
+            "catalog/datacenters": ["dc1"],
+            "status/leader": "10.9.0.1:7946",
+        }.items():
+            assert (await api.get(target)).body == body
+
+
+@in_virtual_time
+async def test_any_text_stays_text():
+    texts = ['"\\ud800"', "\U00010000", '"]},\n', "\udcff"]
+    blob = blob_of(*texts, **dict.fromkeys(texts, texts[0]))
+    members = web(1, blob=blob, tags=dict.fromkeys(texts, texts[1])), provider("x/ é", "fd00::1")
+    async with running(*members, served=[blob]) as api:
+        entry = (await api.get()).body[0]
+        assert entry["Service"]["Tags"] == texts and entry["Service"]["Meta"] == dict.fromkeys(texts, texts[0])
+        assert entry["Node"]["Meta"] == dict.fromkeys(texts, texts[1])
+        assert (await api.get("catalog/node/x%2F%20%C3%A9")).body["Node"]["Address"] == "fd00::1"
+
+
+@in_virtual_time
+async def test_what_cannot_be_answered_correctly_is_refused_in_one_line():
+    queries = "filter=x filter=&filter=x ns=a partition=a peer=a dc=dc2 index=-1 wait=5 wait=-1s passing=x".split()
+    queries += [f"index={'9' * 5000}", "&".join("a" * (PARAMETERS_MAX + 1))]
+    others = "health/service/ health/service/web/ health/state/bad catalog/services?tag=a agent/members?wan=1"
+    async with running(web(1)) as api:
+        for status, targets in {
+            400: [*(f"{WEB}?{query}" for query in queries), *others.split()],
+            501: ["kv/a", "session/list", "health/connect/web", "catalog/servicesx", "agent/services"],
+        }.items():
+            for target in targets:
+                response = await api.get(target)
+                assert (response.status, response.body.count("\n")) == (status, 1), target
+        assert (await api.get(f"{WEB}?{'&'.join('a' * PARAMETERS_MAX)}")).status == 200
+
+
+@in_virtual_time
+async def test_after_a_start_lists_wait_for_the_cluster_and_then_omit_the_services_in_doubt():
+    async with running(*SHOP, served=[BLOB], not_ready="half are back") as api:
+        in_doubt = ("health/service/db", "health/service/none", f"{WEB}?tag=none", "catalog/node/none")
+        assert {(await api.get(target)).status for target in LISTS + in_doubt} == {503}
+        assert {(await api.get(target)).status for target in (WEB, "agent/self")} == {200}
+        await trio.sleep_until(RETURN_TIMEOUT_S - 1)
+        assert (await api.get("catalog/services")).status == 503
+        await trio.sleep(2)
+        assert {(await api.get(target)).status for target in in_doubt} == {503}
+        services = await api.get("catalog/services")
+        assert list(services.body) == ["web"]
+        stream = await api.send(request(f"catalog/services?index={services.index}"))
+        await trio.sleep(10)
+        api.not_ready = ""
+        with trio.fail_after(0.2):
+            assert list((await read_response(stream)).body) == ["db", "web"]
+
+
+@in_virtual_time
+async def test_a_node_that_never_finds_its_cluster_never_claims_that_there_are_no_services():
+    async with running(not_ready="another member is found") as api:
+        await trio.sleep(10 * RETURN_TIMEOUT_S)
+        assert (await api.get("catalog/services")).status == 503
+        api.not_ready = ""
+        assert (await api.get("catalog/services")).body == {}
+
+
+@in_virtual_time
+async def test_isolation_alone_changes_no_answer():
+    async with running(web(1), web(2)) as api:
+        targets = (WEB, "catalog/services", "health/state/any")
+        before = [await api.get(target) for target in targets]
+        api.not_ready = "a member responds again"
+        api.doubtful = [web(1, status="failed"), web(2, status="failed")]
+        api.add(*api.doubtful)
+        assert [await api.get(target) for target in targets] == before
+
+
+@in_virtual_time
+async def test_a_long_answer_is_whole_and_few_are_cached():
+    async with running(*map(web, range(300))) as api:
+        assert (await api.get()).names == sorted(f"web{number}" for number in range(300))
+        for number in range(BODIES_MAX):
+            await api.get(f"health/service/{number}")
+        assert len(api.server._view._bodies) == BODIES_MAX
+
+
+@pytest.mark.parametrize("seed", range(1, 5))
+@in_virtual_time
+async def test_after_any_changes_the_api_agrees_with_dns_and_equal_indexes_mean_equal_answers(seed):
+    rng = Random(seed)
+    seen = {}
+    async with running() as api:
+        for _ in range(50):
+            await trio.sleep(rng.choice([0, 2, 20]))
+            api.not_ready = rng.choice(["", "", "cut off"])
+            for number in rng.sample(range(1, 5), rng.choice([1, 3])):
+                value = rng.choice(["80", "81", DOWN, "80:drained", ""])
+                status = rng.choice(["alive", "alive", "failed", "leaving", "left"])
+                member = web(number, value, status, tags={rng.choice(["tags:web", "rack"]): rng.choice("ab")})
+                member.since = api.clock()
+                member.last_stop = Stop(1, rng.choice([StopKind.NONE, StopKind.DAEMON]))
+                api.add(member)
+            for query, prefix in (("passing", ""), ("passing&tag=a", "a.")):
+                response = await api.get(f"{WEB}?{query}")
+                code, *hosts = summary(look_up(api.zones.get(), f"{prefix}web.service.internal"))
+                assert response.status == (503 if code == "SERVFAIL" else 200)
+                if response.status == 200:
+                    assert [entry["Node"]["Address"] for entry in response.body] == hosts
+                    assert "critical" not in response.worst
+            for target in (WEB, *LISTS[:3]):
+                if (response := await api.get(target)).status == 200:
+                    assert seen.setdefault((target, response.index), response.body) == response.body
+                    if target == WEB:
+                        used = [one.used for one in api.catalog.get().instances("web")]
+                        assert [worst != "critical" for worst in response.worst] == used
