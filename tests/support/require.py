@@ -68,6 +68,11 @@ def need_program(name: str, what: str) -> str:
     return path
 
 
+def need_catalog_program(name: str, what: str) -> str:
+    """Return the path of a program from `prepare catalog`. A Prometheus on PATH may lack Consul discovery."""
+    return need_program(str(ROOT / ".venv/catalog/bin" / name), what)
+
+
 def need_root(what: str) -> None:
     _refuse_in_quick_test("root")
     need(os.geteuid() == 0, f"{what}: not root")

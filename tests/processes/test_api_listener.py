@@ -1,0 +1,47 @@
+"""The API of a real daemon: where it listens, when it cannot, and that it is not loaded while it is off."""
+
+from __future__ import annotations
+
+import re
+import socket
+
+import pytest
+
+from gossipd.config.sections import API_PORT
+from tests.support.api_client import read
+from tests.support.netns import Network
+from tests.support.processes import free_host
+
+pytestmark = pytest.mark.slow
+
+
+def test_only_a_daemon_with_the_api_loads_its_modules(lab, monkeypatch):
+    monkeypatch.setenv("PYTHONPROFILEIMPORTTIME", "1")
+    options = ["--log-level", "debug"]
+    on = lab.gossipd("on", settings={"api": {"bind": free_host()}}, options=options)
+    off = lab.gossipd("off", options=options)
+    off.config.write_text('[[service]]\nname = "web"\nport = 8080\nlabels = ["traefik.enable=true"]\n')
+    lab.start(on, off)
+    off.wait_for_log("modules loaded")
+    imported = re.compile(r"\| +(h11|gossipd\.\w+\.api)\b")
+    assert set(imported.findall(on.log_text())) == {"h11", "gossipd.core.api", "gossipd.daemon.api"}
+    assert imported.findall(off.log_text()) == []
+
+
+def test_a_port_in_use_ends_the_start(lab):
+    host = free_host()
+    daemon = lab.gossipd("lb", settings={"api": {"bind": host}})
+    with socket.create_server((host, API_PORT)):
+        daemon.launch()
+        assert daemon.wait_for_exit() == 1
+    assert f"api.bind: cannot bind {host}:{API_PORT}" in daemon.log_text()
+    assert "Address already in use. Choose another port" in daemon.log_text()
+
+
+def test_the_api_listens_on_the_ipv6_loopback_address_without_a_token(lab):
+    machine = lab.keep(Network(["lb"]))["lb"]
+    lab.gossipd("lb", machine.host, machine.inside, settings={"api": {"bind": "::1"}}).start()
+    with machine.inside():
+        assert [node["Address"] for node in read("catalog/nodes", "::1").body] == [machine.host]
+        with pytest.raises(ConnectionRefusedError):
+            read("catalog/nodes", "127.0.0.1")
