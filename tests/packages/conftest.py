@@ -16,6 +16,8 @@ from tests.support.require import ROOT, need, need_netns, need_program
 
 WHAT = "packages and service on machines that boot"
 INSTALL = "apt-get install -y /root/gossipd_*.deb /root/python3-gossipd_*.deb"
+API_WITH_LABELS = '[api]\n[[service]]\nname = "web"\nport = 7946\nlabels = ["traefik.enable=true"]\n'
+"""Settings that start the API. The service uses the daemon's own port, so that it needs no server."""
 
 
 def built_packages() -> list[Path]:

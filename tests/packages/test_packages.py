@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.packages.conftest import INSTALL
+from tests.packages.conftest import API_WITH_LABELS, INSTALL
 from tests.support.booted import BASE, Machine
+from tests.support.processes import WAIT_S
 from tests.support.require import ROOT
 
 STATES = {
@@ -53,7 +54,7 @@ def test_the_service_keeps_the_admins_state_until_the_package_is_removed(boot, n
     machine.run(INSTALL)
     assert state(machine) == ("disabled", "inactive")
     machine.run(done)
-    machine.write("/etc/gossipd/own.toml", "[node]\ntags = { a = 'b' }\n")
+    machine.write("/etc/gossipd/own.toml", API_WITH_LABELS)
     assert state(machine) == STATES[done]
     before = machine.run("systemctl show -P MainPID gossipd")
 
@@ -65,6 +66,7 @@ def test_the_service_keeps_the_admins_state_until_the_package_is_removed(boot, n
         machine.wait("gossipctl members", 5)
         assert machine.run("systemctl show -P MainPID gossipd") != before
         assert "2 settings files read: no errors" in output
+        assert machine.wait("stat -c %a /var/lib/gossipd/snapshot.labels", WAIT_S).strip() == "600"
 
     machine.run("apt-get remove -y gossipd python3-gossipd")
     assert machine.output("pgrep -f bin/gossipd") == ""

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 
-from tests.packages.conftest import follow_events, wait_until_whole
+from tests.packages.conftest import API_WITH_LABELS, follow_events, wait_until_whole
+from tests.support.api_client import connect, read
 from tests.support.booted import Booted, Failed
 from tests.support.pings import Pings
-from tests.support.processes import Watch
+from tests.support.processes import WAIT_S, Watch
 
 EXPOSURE_MAX = 1.2
 MEMBER_EVENTS = ("member-join", "member-leave", "member-failed", "member-update", "member-reap")
@@ -104,6 +105,28 @@ def test_a_daemon_that_hangs_is_restarted_and_the_journal_shows_where_it_hung(cl
     web1.wait(f"test $(systemctl show -P MainPID gossipd) != {before.strip()} && gossipctl members", 15)
     assert "most recent call first" in web1.run("journalctl -u gossipd")
     web1.run("rm -r /etc/systemd/system/gossipd.service.d; systemctl daemon-reload; systemctl restart gossipd")
+    wait_until_whole(cluster)
+
+
+def test_a_restart_answers_a_blocking_query_and_refuses_no_connection_to_the_api(cluster):
+    web1 = cluster.machines["web1"]
+    web1.write("/etc/gossipd/api.toml", API_WITH_LABELS)
+    web1.run("systemctl restart gossipd")
+    try:
+        web1.wait("curl -f localhost:8500/v1/catalog/services | grep traefik.enable", 20)
+        with web1.host.inside(), closing(connect()) as waiting:
+            before = read("catalog/services")
+            waiting.request("GET", f"/v1/catalog/services?index={before.index}")
+            read("agent/self")  # The daemon accepts connections in order, so it now has the waiting one.
+            with web1.start("systemctl restart gossipd") as restart:
+                response = waiting.getresponse()
+                assert (response.status, response.headers["Connection"]) == (200, "close")
+                after = read(f"catalog/services?index={before.index}")
+                assert restart.wait(WAIT_S) == 0
+        assert after.index != before.index
+        assert after.body == before.body == {"web": ["traefik.enable=true"]}
+    finally:
+        web1.run("rm /etc/gossipd/api.toml && systemctl restart gossipd")
     wait_until_whole(cluster)
 
 
