@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.bench import large, outages, outputs, scale
+from tests.bench import api, large, outages, outputs, scale
 from tests.bench.__main__ import FLEET_ROWS, ROWS, table
 from tests.bench.page import END, page_of, with_results
 from tests.support.processes import ROOT
@@ -176,3 +176,8 @@ def test_the_benchmark_of_long_outputs_meets_its_targets_in_a_small_cluster(name
 def test_the_benchmark_of_changes_sees_them_in_dns_and_goes_through_all_phases():
     assert scale.change_cpu_s(300, changes=4) > 0
     assert len(scale.longest_pauses(300, phase_s=0.5)) == 5
+
+
+@pytest.mark.slow
+def test_the_benchmark_of_the_api_sees_each_change_and_fills_its_column():
+    assert len(api.measure(("web", "db"), members=20, idle_s=0.1, flood=2)) == 6

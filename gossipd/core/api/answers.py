@@ -7,6 +7,7 @@ divide the work evenly.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from itertools import chain
 
 from gossipd import __version__
@@ -16,8 +17,10 @@ from gossipd.core.api.documents import InstanceEntry, Labels, NodeEntry, Parts, 
 from gossipd.core.api.requests import ANY_STATE, Route, Selection
 from gossipd.core.swim.table import Member
 
-CHUNK_BYTES = 32 << 10
+CHUNK_BYTES = 64 << 10
 """A body is put together in pieces of about this size, while it is sent."""
+CHUNKS_CACHED_MAX = 24
+"""The clients that one change wakes share those pieces."""
 
 _COMMA = (b",",)
 
@@ -40,11 +43,13 @@ class Body:
 
     @property
     def is_empty(self) -> bool:
-        return self.size <= len(b"null") and join(self.chunks[0]) in (b"[]", b"{}", b"null")
+        return self.size <= len(b"null") and chunk_of(self, 0) in (b"[]", b"{}", b"null")
 
 
-def join(chunk: Iterable[Parts]) -> bytes:
-    return b"".join(chain.from_iterable(chunk))
+@lru_cache(maxsize=CHUNKS_CACHED_MAX)
+def chunk_of(body: Body, number: int) -> bytes:
+    """Return one piece of a complete body."""
+    return b"".join(chain.from_iterable(body.chunks[number]))
 
 
 def answer(directory: Directory, selection: Selection, own: Member) -> Iterable[Parts]:

@@ -1,14 +1,14 @@
 """Members and instances as the JSON objects of Consul's API.
 
-An entry is immutable, and encodes each of its documents once, on first use. Labels and metadata may take kilobytes and
-appear several times for each instance, so a document is a sequence of parts, among which those are shared.
+An entry is immutable, and encodes each of its documents once, on first use. A document is a sequence of parts that it
+shares with others, because labels may take kilobytes, and the instances of a service differ in little but their node.
 """
 
 from __future__ import annotations
 
 import json
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, lru_cache
 from hashlib import sha256
 
 from gossipd.core.services.labels import ServiceLabels
@@ -18,6 +18,7 @@ from gossipd.text import to_bytes
 PASSING = "passing"
 WARNING = "warning"
 CRITICAL = "critical"
+SHARED_PARTS_MAX = 256
 
 _GAP = "\ud800"  # No text contains this: bytes that are not UTF-8 become other surrogates.
 _ENCODED_GAP = json.dumps(_GAP).encode()
@@ -35,7 +36,14 @@ def encode(value: object) -> Parts:
         return _GAP
 
     *before_gaps, last = json.dumps(value, separators=(",", ":"), default=leave_gap).encode().split(_ENCODED_GAP)
-    return (*(part for pair in zip(before_gaps, shared, strict=True) for part in pair), last)
+    if not shared:
+        return (last,)
+    return (*(part for pair in zip(map(_intern, before_gaps), shared, strict=True) for part in pair), _intern(last))
+
+
+@lru_cache(maxsize=SHARED_PARTS_MAX)
+def _intern(part: bytes) -> bytes:
+    return part
 
 
 class Labels:
@@ -72,6 +80,10 @@ class NodeEntry:
             "Datacenter": self.datacenter,
             "TaggedAddresses": {"lan": self.host},
         }
+
+    @cached_property
+    def encoded_name(self) -> bytes:
+        return encode(self.name)[0]
 
     @cached_property
     def document(self) -> bytes:
@@ -163,7 +175,7 @@ def _serf_health(node: NodeEntry, status: str, index: int) -> Json:
 
 def _check(node: NodeEntry, check_id: str, name: str, status: str, output: str, index: int) -> Json:
     return {
-        "Node": node.name,
+        "Node": node.encoded_name,
         "CheckID": check_id,
         "Name": name,
         "Status": status,

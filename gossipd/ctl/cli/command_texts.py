@@ -100,7 +100,7 @@ TEXTS = {
     ),
     "services": CommandText(
         description=(
-            "An instance is up, down, drained, or failed if its member has failed. DNS and `gossipctl render "
+            "An instance is up, down, drained, or failed if its member has failed. DNS, the API and `gossipctl render "
             "--service` use the instances that are up. If none is, they use those that are down, because the check "
             "or a shared dependency is then the likely cause. They keep failed members that failed together and "
             "outnumber the live ones, and never use a drained instance. In the JSON output, `used` has the result. "

@@ -17,7 +17,7 @@ import trio
 
 from gossipd.config.sections import ApiSection
 from gossipd.core.addresses import format_address
-from gossipd.core.api.answers import Body, join
+from gossipd.core.api.answers import Body, chunk_of
 from gossipd.core.api.label_store import LabelStore
 from gossipd.core.api.requests import Refusal, Request
 from gossipd.daemon.api.access import admit
@@ -203,11 +203,10 @@ class ApiServer:
         fields = [*headers.items(), ("Content-Length", str(body.size)), ("X-Content-Type-Options", "nosniff")]
         with trio.fail_after(RESPONSE_S):
             await stream.send_all(http.send(h11.Response(status_code=status, reason=status.phrase, headers=fields)))
-            for chunk in body.chunks:
+            for number in range(len(body.chunks)):
                 async with self._sending_turn:
-                    data = http.send(h11.Data(data=join(chunk)))
+                    data = http.send(h11.Data(data=chunk_of(body, number)))
                 await stream.send_all(data)
-                del data
         http.send(h11.EndOfMessage())
 
 
