@@ -127,14 +127,15 @@ def _services(directory: Directory, selection: Selection) -> Iterator[Parts]:
     yield (b"{",)
     separator: Parts = ()
     for service in sorted(directory.by_service.keys() - directory.omitted):
-        kinds: dict[tuple[tuple[str, ...], Labels], None] = {}
+        tags: dict[tuple[str, ...], None] = {}
+        labels: dict[Labels, None] = {}
         for one in _instances(directory, selection._replace(name=service)):
             if one:
-                kinds[one.tags, one.labels] = None
+                tags[one.tags] = labels[one.labels] = None
             yield ()
-        if kinds:
+        if tags:
             yield (*separator, *encode(service), b":")
-            yield from _array(_unique(chain.from_iterable(tags + labels.texts for tags, labels in kinds)))
+            yield from _array(_unique(chain(*tags, *(one.texts for one in labels))))
             separator = _COMMA
     yield (b"}",)
 

@@ -104,15 +104,16 @@ class Directory:
     def _update_entries(self, name: str) -> None:
         member = self._catalog.member(name)
         if member is None:
-            self._labels.follow(name, "", (), is_alive=False)
+            self._labels.follow(name, "", is_alive=False)
             self._replace_instances(name, [])
             self._replace_node(name, None)
             return
         tags = decode_tags(member.meta)
         is_gone = member.status in GONE
         services = [said.service for said in decode_services(member.meta)]
-        self._labels.follow(name, tags.get(LABELS_TAG, ""), services, is_alive=not is_gone)
+        self._labels.follow(name, tags.get(LABELS_TAG, ""), is_alive=not is_gone)
         node = self.node_entry(member)
+        earlier = self.by_node.get(name, {})
         instances = [
             InstanceEntry(
                 node=node,
@@ -123,10 +124,11 @@ class Directory:
                 used=one.used,
                 is_member_gone=is_gone,
                 tags=one.tags_in(tags),
-                labels=self._labels.labels_of(name, one.service),
+                labels=self._labels.labels_of(name, one.service, earlier.get(one.service)),
                 index=self.counter,
             )
             for one in self._catalog.instances_on(name)
+            if one.service in services  # The catalog may lag behind the tags, which then lack the service's labels.
         ]
         self._replace_instances(name, instances)
         check = NodeCheck(node, status_of(not is_gone, any(one.used for one in instances)), self.counter)

@@ -15,7 +15,7 @@ from gossipd.core.api.label_store import LabelStore
 from gossipd.core.api.requests import LABELED_ROUTES, LOCAL_ROUTES, SERVICE_ROUTES, Selection
 from gossipd.core.dns.zones import Zones
 
-UNCERTAIN = "this member has not found all of its cluster; try again, or run: gossipctl status"
+UNCERTAIN = "this member is still looking for some of the others; try again, and if this lasts, run: gossipctl status"
 FETCHING = "this member has just started, and is still fetching labels; try again"
 
 

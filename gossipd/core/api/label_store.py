@@ -1,19 +1,17 @@
 """Fetches and keeps the blobs of labels that members announce (see core/services/labels.py).
 
-Each blob is fetched once, from the live members that announce it, in turn. A member's previous blob applies until its
-next has arrived, so that a changed label does not interrupt its routes. It applies only to the services that the member
-had then: a new service may have labels that protect it. A blob is dropped when no member needs it.
+Each blob is fetched once, from the live members that announce it, in turn. It is dropped when no member needs it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
 from typing import NamedTuple
 
-from gossipd.core.api.documents import MISSING_LABELS, NO_LABELS, Labels
+from gossipd.core.api.documents import MISSING_LABELS, NO_LABELS, InstanceEntry, Labels
 from gossipd.core.effects import Effect
 from gossipd.core.serf.blobs.blobs import Blobs, FetchFailure
 from gossipd.core.services.labels import FETCHES_MAX, decode_labels, reference_in, tag_for
@@ -36,24 +34,24 @@ class _Blob:
     sources: dict[str, None] = field(default_factory=dict)  # The live members that announce it, the next to ask first.
     content: dict[str, Labels] | None = None
     size: int = 0
+    is_restored: bool = False
     is_being_fetched: bool = False
     retry_s: float = RETRY_MIN_S
     failure: str = ""  # Why the last fetch has failed.
 
 
 class _Claim(NamedTuple):
-    """The blob that a member announces, and the one that applies to `services`. The latter may lack its content too."""
+    """The blob that a member announces, and its last one that has arrived, which still counts towards the limit."""
 
     announced: _Blob
     applied: _Blob
-    services: Collection[str]
 
 
 class LabelStore:
     """The labels of all members. It is a state machine."""
 
     def __init__(self, blobs: Blobs) -> None:
-        self.listeners: list[Callable[[str], None]] = []  # These receive each member whose labels have arrived.
+        self.listeners: list[Callable[[str], None]] = []  # These receive each member for which `labels_of` changes.
         self.stored: dict[str, bytes] = {}  # The blobs that have arrived, by their tag.
         self.version = 0  # This increases with each change of `stored`.
         self.untried: dict[_Blob, None] = {}  # The blobs whose first fetch has not ended.
@@ -66,22 +64,23 @@ class LabelStore:
 
     def restore(self, data: bytes) -> None:
         """Add a blob that an earlier run has saved. It waits for its members until `drop_unclaimed`."""
-        blob = _Blob(tag_for(data))
+        blob = _Blob(tag_for(data), is_restored=True)
         if blob.tag not in self._blobs and not self._store(blob, data):
             self._blobs[blob.tag] = blob
 
     def drop_unclaimed(self) -> None:
         for blob in list(self._blobs.values()):
+            blob.is_restored = False
             self._drop_if_unused(blob)
 
-    def follow(self, name: str, tag: str, services: Collection[str], is_alive: bool) -> None:
+    def follow(self, name: str, tag: str, is_alive: bool) -> None:
         """Take over what a member announces now. `tag` is "" if it has no labels, or is no longer a member."""
         earlier = self._claims.pop(name, None)
         needed = []
-        if tag and services:
+        if tag:
             blob = self._blobs.setdefault(tag, _Blob(tag))
             is_waiting = blob.content is None
-            claim = earlier._replace(announced=blob) if earlier and is_waiting else _Claim(blob, blob, services)
+            claim = earlier._replace(announced=blob) if earlier and is_waiting else _Claim(blob, blob)
             self._claims[name] = claim
             needed = [blob, claim.applied]
             blob.members[name] = None
@@ -96,17 +95,24 @@ class LabelStore:
                 del blob.members[name]
                 self._drop_if_unused(blob)
 
-    def labels_of(self, name: str, service: str) -> Labels:
-        claim = self._claims.get(name)
-        if claim is None:
+    def labels_of(self, name: str, service: str, earlier: InstanceEntry | None) -> Labels:
+        """Return the labels of an instance, whose entry has been `earlier` so far.
+
+        A change must not interrupt routes, so an instance keeps its labels until the next arrive. One that is in use
+        without any stays so only during the first fetch, because the new ones may protect it.
+        """
+        if name not in self._claims:
             return NO_LABELS
-        if claim.applied.content is None or service not in claim.services:
-            return MISSING_LABELS
-        return claim.applied.content.get(service, NO_LABELS)
+        blob = self._claims[name].announced
+        if blob.content is not None:
+            return blob.content.get(service, NO_LABELS)
+        if earlier and (earlier.labels is not NO_LABELS or (earlier.used and blob in self.untried)):
+            return earlier.labels
+        return MISSING_LABELS
 
     def failures(self) -> Iterator[tuple[str, str]]:
         """Yield each member whose current labels could not be fetched, with the reason."""
-        for name, (blob, _, _) in self._claims.items():
+        for name, (blob, _) in self._claims.items():
             if blob.content is None and blob not in self.untried:
                 yield name, blob.failure if blob.sources else "no member that has them is alive"
 
@@ -120,7 +126,7 @@ class LabelStore:
             if not reference:
                 blob.failure = "the tag that announces them is invalid"
             if not reference or not blob.sources:
-                self.untried.pop(blob, None)
+                self._end_attempt(blob)
                 continue
             name = next(iter(blob.sources))
             blob.sources[name] = blob.sources.pop(name)
@@ -142,17 +148,20 @@ class LabelStore:
     def _on_fetched(self, blob: _Blob, result: bytes | FetchFailure, now: float, out: list[Effect]) -> None:
         self._fetches -= 1
         blob.is_being_fetched = False
-        self.untried.pop(blob, None)
         if not blob.members:
             return
         blob.failure = result.reason if isinstance(result, FetchFailure) else self._store(blob, result)
         if blob.failure:
             self._timers.set(blob, now + blob.retry_s)
             blob.retry_s = min(2 * blob.retry_s, RETRY_MAX_S)
-            return
-        for listener in self.listeners:
-            for name in blob.members:
-                listener(name)
+        self._end_attempt(blob)
+
+    def _end_attempt(self, blob: _Blob) -> None:
+        if blob in self.untried or blob.content is not None:
+            self.untried.pop(blob, None)
+            for listener in self.listeners:
+                for name in blob.members:
+                    listener(name)
 
     def _store(self, blob: _Blob, data: bytes) -> str:
         """Give a blob its content. Return why that is not possible, or ""."""
@@ -171,7 +180,7 @@ class LabelStore:
         return ""
 
     def _drop_if_unused(self, blob: _Blob) -> None:
-        if not blob.members:
+        if not blob.members and not blob.is_restored:
             del self._blobs[blob.tag]
             self._timers.cancel(blob)
             self.untried.pop(blob, None)

@@ -36,4 +36,6 @@ def admit(head: h11.Request, settings: ApiSection) -> Request:
         raise Refusal(HTTPStatus.METHOD_NOT_ALLOWED, READ_ONLY)
     if b"transfer-encoding" in headers or headers.get(b"content-length", b"").strip(b"0"):
         raise Refusal(HTTPStatus.BAD_REQUEST, "a request may not have a body; put its parameters into the URL")
+    for key, header in (("ns", b"x-consul-namespace"), ("partition", b"x-consul-partition")):
+        parameters.setdefault(key, []).append(to_text(headers.get(header, b"")))
     return parse_request(path, parameters, settings.datacenter)

@@ -6,6 +6,7 @@ In each round of the event loop, one connection parses its input, one reads the 
 from __future__ import annotations
 
 import logging
+import resource
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -31,6 +32,7 @@ from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.tasks import Tasks, open_tasks
 
 CONNECTIONS_MAX = 1024  # Prometheus holds one for each service and job.
+FILES_SHARE = 0.25  # Connections also take at most this share of the file descriptors.
 REFUSED_MAX = 64  # This many further connections get status 429 at once. The rest are closed.
 HEAD_BYTES_MAX = 16 << 10
 HEAD_S = 5.0  # A request must be complete this long after its first byte.
@@ -52,6 +54,7 @@ class ApiServer:
         self._settings = settings
         self._file = file
         self._connections = 0
+        self._connections_max = min(CONNECTIONS_MAX, int(resource.getrlimit(resource.RLIMIT_NOFILE)[0] * FILES_SHARE))
         self._refused = 0
         self._parsing_turn = trio.Lock()
         self._sending_turn = trio.CapacityLimiter(SENDERS_MAX)
@@ -87,7 +90,7 @@ class ApiServer:
         with self._waiting(inf):
             while True:
                 stream, _ = await accept_stream(self._engine, listener, "API clients")
-                if self._connections < CONNECTIONS_MAX:
+                if self._connections < self._connections_max:
                     self._connections += 1
                     tasks.start(self._serve, stream)
                 else:
@@ -106,7 +109,7 @@ class ApiServer:
 
     async def _turn_away(self, stream: trio.abc.Stream) -> None:
         self._refused += 1
-        refusal = Refusal(HTTPStatus.TOO_MANY_REQUESTS, f"the API has {CONNECTIONS_MAX} connections; close some")
+        refusal = Refusal(HTTPStatus.TOO_MANY_REQUESTS, f"the API has {self._connections} connections; close some")
         try:
             with suppress(trio.BrokenResourceError, trio.TooSlowError):
                 if self._refused <= REFUSED_MAX:
@@ -152,7 +155,7 @@ class ApiServer:
             async with self._parsing_turn:
                 try:
                     event = http.next_event()
-                except h11.RemoteProtocolError:
+                except (h11.RemoteProtocolError, ValueError):  # h11 0.14 raises the latter for a huge length.
                     raise Refusal(HTTPStatus.BAD_REQUEST, "the request is not valid HTTP/1.1 without TLS") from None
             if isinstance(event, h11.Request):
                 request = admit(event, self._settings)

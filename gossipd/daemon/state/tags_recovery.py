@@ -16,6 +16,7 @@ from gossipd.daemon.health.faults import Fault
 from gossipd.model.advice import advise, command
 from gossipd.model.services.tags import (
     DRAIN_ALL,
+    LABELS_TAG,
     SERVICE_PREFIX,
     YES,
     ServiceState,
@@ -65,6 +66,7 @@ def recover_tags(
     managed = config.managed_tags()
     if copy is not None:
         tags = dict(copy)
+        tags.pop(LABELS_TAG, None)  # The labels may have left the settings, and could then never be fetched.
         # A drain changes the published value of a service's tag, which must not outlast the drain.
         for service, port, state, _ in announcements(copy):
             if state is ServiceState.DRAINED and has_drain(copy, service):

@@ -9,7 +9,7 @@ from typing import Any
 from gossipd.client.blocking import ServiceInstance
 from gossipd.client.services import list_instances
 from gossipd.ctl.commands.web.cluster import URGENCY, Cluster, State, cached_order
-from gossipd.model.services.tags import SERVICE_PREFIX
+from gossipd.model.services.tags import LABELS_TAG, SERVICE_PREFIX
 
 FEW_VALUES = 3  # a tag with this many values divides even a small cluster into groups
 
@@ -32,7 +32,7 @@ class Inventory:
         for name, member in cluster.members.items():
             service_keys = [SERVICE_PREFIX + instance.name for instance in self.instances[name]]
             for key, value in member.tags.items():
-                if key not in service_keys:
+                if key not in service_keys and key != LABELS_TAG:
                     holders.setdefault(key, {}).setdefault(value, []).append(name)
         self.holders = {
             key: {value: holders[key][value] for value in sorted(holders[key], key=cached_order)}

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from gossipd.config.schema import Config
 from gossipd.core.api.documents import MISSING_LABELS
 from gossipd.core.api.label_store import FETCH_TIMEOUT_S, RETRY_MAX_S, STORED_BYTES_MAX, LabelStore
 from gossipd.core.serf.blobs.blobs import FetchFailure
@@ -16,6 +17,7 @@ from gossipd.core.services.labels import FETCHES_MAX, LABELS_BYTES_MAX, decode_l
 from gossipd.core.wire.codec import pack
 from gossipd.daemon.api.labels import MISSING_GRACE_S, SAVE_PAUSE_S
 from gossipd.daemon.readiness import RETURN_TIMEOUT_S
+from gossipd.daemon.state.tags_recovery import recover_tags
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.api.fakes import WEB, blob_of, read_response, request, running, web
 
@@ -62,6 +64,47 @@ async def test_previous_labels_apply_until_the_next_arrive_but_not_to_a_new_serv
         api.served.append(NEW)
         await trio.sleep(2 * FETCH_TIMEOUT_S)
         assert await labels(api) == [["new"]] and (await api.get("health/service/admin")).worst == ["passing"]
+
+
+@pytest.mark.parametrize(
+    ("earlier", "at_first", "later"),
+    [
+        (web(1), "passing", "critical"),
+        (web(1, "80:drained"), "critical", "critical"),
+        (web(1, blob=OLD), "passing", "passing"),
+        (web(1, status="left", blob=OLD), "critical", "critical"),
+    ],
+)
+@in_virtual_time
+async def test_labels_that_do_not_arrive_never_open_an_unprotected_route(earlier, at_first, later):
+    async with running(web(1, blob=OLD), served=[OLD]) as api:
+        for member in (earlier, web(1, blob=NEW)):
+            await trio.sleep(1)
+            api.add(member)
+        assert (await api.get()).worst == [at_first]
+        await trio.sleep(FETCH_TIMEOUT_S + 0.1)
+        assert (await api.get()).worst == [later]
+
+
+@in_virtual_time
+async def test_a_removed_service_is_not_served_without_its_labels_while_the_catalog_lags():
+    async with running(served=[OLD]) as api:
+        api.add(member := web(1, blob=OLD))
+        api.catalog.get()
+        member.meta = web(1, "").meta
+        assert (await api.get()).body == []
+
+
+def test_a_saved_blob_waits_for_further_members_after_the_first_has_moved_on():
+    store = LabelStore(SimpleNamespace(fetch=None))
+    store.restore(OLD)
+    for name, tag in (("a", tag_for(OLD)), ("a", ""), ("b", tag_for(OLD))):
+        store.follow(name, tag, False)
+    assert store.labels_of("b", "web", None).texts == ("old",)
+
+
+def test_recovered_tags_announce_no_labels_that_the_settings_have_lost():
+    assert recover_tags(Config(), "tags", {"blob:services": tag_for(OLD), "a": "b"}, True)[0] == {"a": "b"}
 
 
 @in_virtual_time
@@ -151,7 +194,7 @@ def test_after_any_history_live_members_get_their_labels_and_nothing_is_left_ove
 
     def announce(name, text, is_alive):
         announced[name] = text, is_alive
-        store.follow(name, text and tag_for(blob_of(text)), ["web"], is_alive)
+        store.follow(name, text and tag_for(blob_of(text)), is_alive)
 
     for now in range(300):
         if now < 200:
@@ -162,7 +205,7 @@ def test_after_any_history_live_members_get_their_labels_and_nothing_is_left_ove
             done(FetchFailure("no") if now < 200 and rng.random() < 0.5 else blobs[reference], now, [])
     for name, (text, is_alive) in announced.items():
         announce(name, text, is_alive)
-        found = store.labels_of(name, "web")
+        found = store.labels_of(name, "web", None)
         assert not is_alive or (found is not MISSING_LABELS and found.texts == tuple(text))
         announce(name, "", False)
     assert (store.stored, store.untried, store._blobs, store._size) == ({}, {}, {}, 0)

@@ -94,6 +94,8 @@ async def test_a_stop_answers_waiting_clients_and_their_index_does_not_block_aft
         ("", "Host: localhost\r\nContent-Length: 10", 400),
         ("", "Host: localhost\r\nTransfer-Encoding: chunked", 400),
         ("", "nonsense", 400),
+        ("", "Host: localhost\r\nX-Consul-Namespace: a", 400),
+        pytest.param("", "Host: localhost\r\nContent-Length: " + "1" * 5000, 400, id="huge length"),
         ("secret", "Host: lb\r\nX-Consul-Token: secret", 200),
         ("secret", "Host: lb\r\nAuthorization: Bearer secret", 200),
         ("secret", "Host: lb\r\nAuthorization: Basic secret", 403),
@@ -156,12 +158,14 @@ async def test_a_client_that_does_not_read_is_disconnected_and_delays_no_other()
         assert trio.current_time() == RESPONSE_S
 
 
+@pytest.mark.parametrize(("files", "limit"), [(8192, CONNECTIONS_MAX), (256, 64)])
 @in_virtual_time
-async def test_connections_are_limited_and_a_waiting_client_that_goes_frees_its_own():
+async def test_connections_are_limited_and_a_waiting_client_that_goes_frees_its_own(monkeypatch, files, limit):
+    monkeypatch.setattr(server.resource, "getrlimit", lambda _: (files, files))
     async with running(web(1)) as api:
         first = await waiting(api)
-        streams = [await api.send(b"G") for _ in range(CONNECTIONS_MAX + REFUSED_MAX)]
-        assert (await read_response(streams[CONNECTIONS_MAX - 1])).status == 429
+        streams = [await api.send(b"G") for _ in range(limit + REFUSED_MAX)]
+        assert (await read_response(streams[limit - 1])).status == 429
         assert (await read_response(streams[-2])).status == 429
         assert await streams[-1].receive_some() == b""
         await trio.sleep(2 * LINGER_S)
