@@ -20,7 +20,7 @@ from gossipd.core.services.labels import ServiceLabels, encode_labels, tag_for
 from gossipd.daemon.api.server import CONNECTIONS_MAX
 from gossipd.daemon.system.limits import raise_file_limit
 from tests.bench.costs import cpu_s
-from tests.bench.large import RecordedGossipd
+from tests.bench.large import SETTLE_S, RecordedGossipd
 from tests.bench.page import conditions, markdown_table, write_results
 from tests.bench.scale import DOWN, SERVICES
 from tests.bench.stand_in import StandIn
@@ -120,6 +120,7 @@ def _flood_pause_s(server: RecordedGossipd, connections: int) -> float:
         for sock in sockets:
             sock.sendall(b"GET /v1/health/state/any HTTP/1.1\r\nHost: localhost\r\n" + b"a: b\r\n" * 2000 + b"\r\n")
         assert all(sock.recv(12) == b"HTTP/1.1 200" for sock in sockets)
+    time.sleep(SETTLE_S)  # The end of all those connections counts too.
     return server.longest_pause(started)[0]
 
 
