@@ -19,7 +19,9 @@ OTHER_PROGRAMS = ("ctl", "client", "serfcli")
 ALLOWED_LATE_IMPORTS = {
     # These run while the program starts.
     ("gossipd.__main__", "gossipd.serfcli.main"),
+    ("gossipd.daemon.app", "gossipd.daemon.api.server"),
     ("gossipd.daemon.app", "gossipd.daemon.dns.server"),
+    ("gossipd.daemon.app", "gossipd.daemon.dns.view"),
     ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_signers"),
     ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_templates"),
     ("gossipd.daemon.system.systemd", "sdnotify"),
