@@ -69,10 +69,12 @@ def wait_for_a_poll(machine):
     """Make the unit "other" exit, and wait for its return. It is the last one that each poll examines."""
     wait_for_state(machine, "other", "up")
     before = invocation(machine, "gossipd-drain@other").strip()
-    machine.run("systemctl kill other")
+    # A queued connection would restart the unit before its instance stops. The drain ends the checks and any hold-down,
+    # and the request waits until earlier connections are accepted.
+    machine.run("gossipctl drain other --wait 0; curl -s 127.0.0.1:8002; systemctl kill other")
     machine.wait(f"test $(systemctl show -P InvocationID gossipd-drain@other) != {before}", WITHIN_S)
     machine.wait("systemctl is-active gossipd-drain@other", WITHIN_S)
-    machine.run("gossipctl drain other --wait 0; gossipctl undrain other")  # This ends the hold-down.
+    machine.run("gossipctl undrain other")
 
 
 def test_after_a_boot_the_units_come_up_whose_sockets_listen(machine):
