@@ -7,7 +7,6 @@ one blob in each line, in base64. A blob is found by its hash, so a damaged line
 from __future__ import annotations
 
 import logging
-import os
 from base64 import b64decode, b64encode
 from collections.abc import Iterable
 from contextlib import suppress
@@ -20,11 +19,10 @@ from gossipd.daemon.api.view import ApiView
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.readiness import RETURN_TIMEOUT_S
-from gossipd.daemon.state.files import FILE_MODE, replace_file
+from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
+from gossipd.daemon.state.write_faults import write_fault
 from gossipd.daemon.system.threads import in_thread
-from gossipd.files.writer import require_regular
-from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause, details_advice, first_few
 
 SUFFIX = ".labels"  # The file's path is that of the snapshot, with this suffix.
@@ -67,20 +65,14 @@ class LabelsFile:
             try:
                 await in_thread(self._write, list(self._labels.stored.values()))
             except OSError as error:
-                advice = advise("check the disk; run:", command("df -h"))
-                fault = Fault(TroubleCause.DISK, f"cannot write {self._path}: {error.strerror}", advice)
-                self._engine.faults.report(self, fault)
+                self._engine.faults.report(self, write_fault(self._path, error))
             else:
                 self._saved_version = version
                 self._engine.faults.clear(self)
 
     def _read(self) -> bytes:
         try:
-            require_regular(os.stat(self._path))
-            with open(self._path, "rb") as file:
-                return file.read(2 * STORED_BYTES_MAX)
-        except FileNotFoundError:
-            return b""
+            return read_small_file(self._path, 2 * STORED_BYTES_MAX) or b""
         except OSError as error:
             log.warning("cannot read the saved labels, fetching them anew path=%s error=%r", self._path, error.strerror)
             return b""
