@@ -15,7 +15,7 @@ def main() -> int:
         from gossipd.serfcli.main import run
 
         run()
-    from gossipd.utf8_mode import enter_utf8_mode
+    from gossipd.base.utf8_mode import enter_utf8_mode
 
     enter_utf8_mode()
     import signal  # imported here because it is slow to load and the `serf` command does not need it

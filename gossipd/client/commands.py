@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from math import inf
 
+from gossipd.base.text import to_bytes
 from gossipd.client.blocking import Answer, Client, ClientError
 from gossipd.client.operations.arrivals import Arrival, Receiver
 from gossipd.client.operations.plan import Plan, parse_batch
@@ -19,7 +20,6 @@ from gossipd.client.operations.signing_errors import SigningError
 from gossipd.client.operations.targets import Targets
 from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, find_script_error
 from gossipd.model.handlers import EXEC_QUERY
-from gossipd.text import to_bytes
 
 __all__ = ["CommandResult", "run_command"]
 

@@ -8,9 +8,9 @@ say whether a body follows, so the client has to know that from the command and 
 
 from __future__ import annotations
 
+from gossipd.base.cpython import deque
 from gossipd.client.calls import ClientError
 from gossipd.client.msgpack import NOTHING, Reader, pack
-from gossipd.cpython import deque
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing these would take longer than the call

@@ -15,11 +15,11 @@ from abc import ABC, abstractmethod
 from binascii import a2b_base64, b2a_base64
 from collections.abc import Iterable, Mapping
 
+from gossipd.base.utf8_mode import typed_text
 from gossipd.config.source import did_you_mean, printable_name
 from gossipd.core.addresses import ANY_IP6, parse_address
 from gossipd.core.event_filters import KINDS, EventFilter, parse_filter
 from gossipd.errors import CommandError
-from gossipd.utf8_mode import typed_text
 
 INTERFACE_BYTES_MAX = 15
 """The longest name of a network interface (IFNAMSIZ in linux/if.h, minus the terminating NUL)."""

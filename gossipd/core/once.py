@@ -33,11 +33,11 @@ from enum import Enum, auto
 from itertools import groupby
 from math import inf
 
+from gossipd.base.text import to_bytes
 from gossipd.core.events import MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE, MemberEvent, UserEvent
 from gossipd.core.node import Node
 from gossipd.core.serf.tags import has_once_tag
 from gossipd.core.swim.table import DEAD, SUSPECT, Member, Status
-from gossipd.text import to_bytes
 
 HOLD_S = 30.0
 """An event is held this long for each runner. A runner that was dead already is suspected well within this time."""

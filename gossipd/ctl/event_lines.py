@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from time import localtime, strftime
 
+from gossipd.base.text import display_width, format_duration, printable
 from gossipd.ctl import journal
 from gossipd.ctl.text.columns import GAP
 from gossipd.ctl.text.names import names_in_lines
@@ -15,7 +16,6 @@ from gossipd.ctl.text.output import COLORS, colored, colors_wanted
 from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.wrapping import wrap
 from gossipd.model.incidents import continues_incident
-from gossipd.text import display_width, format_duration, printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from time import localtime, strftime
 
+from gossipd.base.text import format_duration, printable, rfc3339
 from gossipd.client.records import Silence
-from gossipd.text import format_duration, printable, rfc3339
 
 
 def silence_json(silence: Silence) -> dict[str, object]:

@@ -15,10 +15,10 @@ import re
 import shlex
 from base64 import encodebytes
 
+from gossipd.base.text import to_bytes, to_text
 from gossipd.model.command_list import LIST_PAYLOAD, LISTED_CHARACTERS_MAX
 from gossipd.model.handlers import EXEC_QUERY, RUN_ID_DIGITS, is_run_id
 from gossipd.model.shell import BOURNE_SHELLS, has_bash_redirection, interpreter_of
-from gossipd.text import to_bytes, to_text
 
 INPUT_BYTES_MAX = 700 << 10  # in base64, this leaves 31 KB of a payload for the script and the signature
 LOGGED_COMMAND_BYTES_MAX = 3000  # after quoting; with the other fields, this fits a log line of 4096 bytes

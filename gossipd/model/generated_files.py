@@ -14,7 +14,7 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import NamedTuple
 
-from gossipd.text import to_bytes
+from gossipd.base.text import to_bytes
 
 MARK = "{mark}"
 DEFAULT_MARKER = f"# {MARK} gossipctl render"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from gossipd.base.text import printable
 from gossipd.model.troubles import first_few
-from gossipd.text import printable
 
 TEXT_LENGTH_MAX = 300  # The daemon takes at most this many characters of names, and of the reason.
 

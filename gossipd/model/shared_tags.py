@@ -17,9 +17,9 @@ from itertools import islice
 from math import lgamma, log
 from typing import NamedTuple
 
+from gossipd.base.text import pluralize, printable
 from gossipd.model.ranges import name_order
 from gossipd.model.services.tags import is_managed
-from gossipd.text import pluralize, printable
 
 SHARED_TAGS_MAX = 4  # how many tags are reported for one set of members
 RARE_CHANCE = 0.001  # a tag that chance would yield more often than this may be a coincidence

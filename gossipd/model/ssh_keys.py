@@ -10,7 +10,7 @@ from base64 import b64decode, b64encode
 from hashlib import sha256
 from typing import NamedTuple
 
-from gossipd.text import to_text
+from gossipd.base.text import to_text
 
 CERTIFICATE_SUFFIX = "-cert-v01@openssh.com"
 FIELD_COUNTS = {

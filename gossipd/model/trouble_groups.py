@@ -17,13 +17,13 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from math import inf
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
+from gossipd.base.text import pluralize, printable
 from gossipd.model.advice import Advice, AdvicePart, advise, command
 from gossipd.model.incidents import LENGTH_MAX_S, NOTABLE_MEMBERS_MIN, distinct_incidents, find_incidents
 from gossipd.model.ranges import name_order
 from gossipd.model.services.tags import SERVICE_PREFIX
 from gossipd.model.shared_tags import SharedTag, find_shared_tags
 from gossipd.model.troubles import SPLIT_ADVICE, SPLIT_REASON, TroubleCause, first_few, traits_of
-from gossipd.text import pluralize, printable
 
 RECENT_S = 3600.0  # A group whose latest trouble is older than this is listed after the others.
 FORGET_MEMBERS_MIN = 10  # If this many machines have vanished one by one, they were probably meant to.

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from time import monotonic
 
+from gossipd.base.text import to_bytes, to_text
 from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost, Member, Query
 from gossipd.client.calls import PING_QUERY, no_body
 from gossipd.client.session import Records
@@ -22,7 +23,6 @@ from gossipd.serfcli.output import (
     print_json,
     print_out,
 )
-from gossipd.text import to_bytes, to_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
+from gossipd.base.text import to_bytes
 from gossipd.errors import GossipdError
-from gossipd.text import to_bytes
 
 EXIT_OK = 0
 EXIT_FAILED = 1

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from random import Random
 from typing import Any
 
+from gossipd.base.text import to_bytes
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.table import Member, MemberState, MemberTable, Status
 from gossipd.core.wire.codec import pack
-from gossipd.text import to_bytes
 
 
 def build_member(

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from copy import copy as shallow_copy
 from enum import Enum, auto
 
+from gossipd.base.text import to_bytes, to_text
 from gossipd.client.blocking import Answer, Client, ClientError, Query
 from gossipd.client.operations.arrivals import Receiver
 from gossipd.client.operations.copy_script import STAGE_IDLE_S, Copy, install_payload, is_unchanged, piece_payload
@@ -23,7 +24,6 @@ from gossipd.client.operations.query_sender import Interruption, QueryResult, Qu
 from gossipd.client.operations.signing import Signer
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.model.statement import Statement, parse_statement, split_signature
-from gossipd.text import to_bytes, to_text
 
 PIECE_TIMEOUT_S = STAGE_IDLE_S / 2  # a member that hangs must not hold up the others until their stages are removed
 NOT_COPIED_STATUS = 1  # as from `fail` in the script

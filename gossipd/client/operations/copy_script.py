@@ -25,9 +25,9 @@ from hashlib import sha256
 from shlex import quote
 from typing import NamedTuple
 
+from gossipd.base.text import to_bytes
 from gossipd.files.links import LINKS_MAX
 from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, compose_with_argument
-from gossipd.text import to_bytes
 
 FILE_BYTES_MAX = 16 << 20  # each member holds the pieces in memory, and the sender's daemon serves them to all
 PIECE_BYTES = INPUT_BYTES_MAX

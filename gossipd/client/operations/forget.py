@@ -17,6 +17,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from time import time
 
+from gossipd.base.text import to_bytes
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, TimedOut, start_forget
 from gossipd.client.calls import FORGET_NAMES_MAX, Unsupported
 from gossipd.client.records import Forgotten, Member, Trouble
@@ -24,7 +25,6 @@ from gossipd.client.serf_errors import is_member_alive, is_member_unknown
 from gossipd.errors import GossipdError
 from gossipd.model.failure_reasons import shows_daemon_ended
 from gossipd.model.troubles import TroubleCause
-from gossipd.text import to_bytes
 
 BATCH_BYTES_MAX = 64_000  # the names in one batch; with longer ones, a request could take minutes
 SINGLE_REQUESTS_AT_ONCE = 32  # the names in one batch for an earlier daemon, which needs a request for each

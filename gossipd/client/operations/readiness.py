@@ -29,6 +29,7 @@ from __future__ import annotations
 
 from time import monotonic, sleep
 
+from gossipd.base.text import to_bytes
 from gossipd.client.blocking import Client, ClientError, Member
 from gossipd.client.calls import PING_QUERY
 from gossipd.client.operations.plan import Plan
@@ -46,7 +47,6 @@ from gossipd.client.operations.query_progress import (
 from gossipd.client.operations.rolling_connection import RollingConnection
 from gossipd.client.operations.targets import left_long_ago
 from gossipd.model.services.tags import SERVICE_PREFIX, STARTING, Announcement, ServiceState, announcements
-from gossipd.text import to_bytes
 
 SETTLE_S = 6.0  # with the default checks, a service that hangs is down after 5.1 s: an interval and two timeouts
 POLL_INTERVAL_S = 0.25  # the pause between two readings of the member list

@@ -8,6 +8,8 @@ import subprocess
 from contextlib import ExitStack, suppress
 from time import time
 
+from gossipd.base.memory_file import memory_file
+from gossipd.base.text import to_text
 from gossipd.client.blocking import Client
 from gossipd.client.calls import BODY_BYTES_MAX
 from gossipd.client.daemon_state import DaemonState
@@ -16,12 +18,10 @@ from gossipd.client.operations.query_progress import Report, SignatureAged, Sign
 from gossipd.client.operations.query_sender import Request
 from gossipd.client.operations.signing_errors import KeygenFailed, KeygenMissing, SignedQueryTooLarge, SigningError
 from gossipd.client.operations.signing_key import CERTIFICATE_FILE_SUFFIX, SigningKey, select_key
-from gossipd.memory_file import memory_file
 from gossipd.model.handlers import script_input
 from gossipd.model.ssh_keys import plain_key
 from gossipd.model.ssh_signatures import ALTERNATIVES_MAX, ARMORED_BYTES_MAX, parse_ssh_signature
 from gossipd.model.statement import CLOCK_SKEW_S, NAMESPACE, Statement, encode_statement, input_digest, join_signature
-from gossipd.text import to_text
 
 ATTEMPTS_MAX = 3  # how often a statement is signed if each one has aged too much at the prompt
 NONCE_BYTES = 8  # the ID of the run follows them

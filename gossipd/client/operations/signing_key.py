@@ -10,6 +10,7 @@ import subprocess
 from time import time
 from typing import NamedTuple
 
+from gossipd.base.text import to_text
 from gossipd.client.operations.query_progress import AskingAgent, Report, reporting
 from gossipd.client.operations.signing_errors import KeyNotInAgent, NoKey, UnusableKey
 from gossipd.model.ssh_keys import (
@@ -21,7 +22,6 @@ from gossipd.model.ssh_keys import (
     public_part,
 )
 from gossipd.model.statement import CLOCK_SKEW_S
-from gossipd.text import to_text
 
 AGENT_TIMEOUT_S = 10.0  # a forwarded agent hangs if its connection has broken
 KEY_FILE_BYTES_MAX = 1 << 16  # how much of a key file is read to tell its kind

@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 
+from gossipd.base.text import to_bytes
 from gossipd.core.alerts.exchange import TIMEOUT_S, SharedLedger
 from gossipd.core.alerts.ledger import Ledger
 from gossipd.core.effects import Effect
@@ -14,7 +15,6 @@ from gossipd.core.node import Node
 from gossipd.core.serf.tags import has_once_tag
 from gossipd.core.swim.table import Member
 from gossipd.errors import WireError
-from gossipd.text import to_bytes
 
 KEEPERS = 5  # So many candidates keep the ledger. The others ask them when they need it.
 

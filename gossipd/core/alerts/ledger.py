@@ -18,11 +18,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
+from gossipd.base.text import to_bytes, to_text
 from gossipd.core.alerts.subjects import FAILURE, LOST, Subject, subject
 from gossipd.core.wire.reasons import BAD_FIELD, TOO_LARGE
 from gossipd.errors import WireError
 from gossipd.model.troubles import TroubleCause, traits_of
-from gossipd.text import to_bytes, to_text
 
 OPEN_MAX = 128
 """With this many open alerts, a new one takes over the subjects of the oldest, which gets no all-clear of its own."""

@@ -11,8 +11,8 @@ import zlib
 from collections.abc import Container, Iterator, Sequence
 from typing import NamedTuple
 
+from gossipd.base.text import to_bytes
 from gossipd.model.troubles import Trouble, TroubleCause, traits_of
-from gossipd.text import to_bytes
 
 Subject = int
 """A checksum of a member's name and an aspect. Members compare them, so the aspects are part of the protocol."""

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
 from hashlib import sha256
 
+from gossipd.base.text import to_bytes
 from gossipd.core.services.labels import ServiceLabels
 from gossipd.model.services.tags import ServiceState, describe_reason
-from gossipd.text import to_bytes
 
 PASSING = "passing"
 WARNING = "warning"

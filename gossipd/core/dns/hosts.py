@@ -11,11 +11,11 @@ from collections import Counter
 from hashlib import blake2b
 from typing import NamedTuple
 
+from gossipd.base.text import to_bytes
 from gossipd.core.addresses import plain_ip
 from gossipd.core.dns.messages import AAAA, A, Name, RecordBody, is_too_long
 from gossipd.core.swim.table import Member
 from gossipd.model.panic_threshold import GONE
-from gossipd.text import to_bytes
 
 _ADDRESS = b"addr"
 _HOST_NAME = re.compile(r"[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII)

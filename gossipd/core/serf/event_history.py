@@ -14,8 +14,8 @@ from hashlib import blake2b
 from math import inf
 from typing import NamedTuple
 
+from gossipd.base.text import to_bytes
 from gossipd.core.serf.messages import UserEventMessage
-from gossipd.text import to_bytes
 
 SEEN_MAX = 1024
 """The number of events that are remembered one by one. After a restart, all events up to a dropped one count as run."""

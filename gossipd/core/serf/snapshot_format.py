@@ -42,6 +42,7 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 
+from gossipd.base.text import to_bytes, to_text
 from gossipd.core.serf.event_history import EventHistory, UnsentEvent
 from gossipd.core.serf.members.departures import PRUNED_MAX, Prune
 from gossipd.core.serf.messages import UserEventMessage, decode, encode_user_event
@@ -50,7 +51,6 @@ from gossipd.core.serf.silences.codec import RECORDS_MAX, decode_silence, encode
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import WireError
 from gossipd.model.stops import Stop
-from gossipd.text import to_bytes, to_text
 
 LTIME_BITS = 64  # Larger Lamport times are invalid.
 LTIME_DIGITS_MAX = 20  # The length of the largest valid time.

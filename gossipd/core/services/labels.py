@@ -10,11 +10,11 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from gossipd.base.text import to_text
 from gossipd.core.serf.blobs.references import is_reference, reference_to, referenced_bytes
 from gossipd.core.wire.codec import pack, split_map, take_list, take_map, unpack_map
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
-from gossipd.text import to_text
 
 LABELS_BYTES_MAX = 16 << 10
 """The size limit of a member's blob."""

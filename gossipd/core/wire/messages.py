@@ -1,6 +1,6 @@
 """The messages of memberlist's protocol, one class for each. Messages are never modified after construction.
 
-Node names are arbitrary bytes on the wire, and text with `surrogateescape` here (see `gossipd.text`).
+Node names are arbitrary bytes on the wire, and text with `surrogateescape` here (see `gossipd.base.text`).
 
 Some fields are gossipd's extensions. They travel under extra map keys, which Serf ignores. One of them, `cluster` (the
 key "Cluster"), appears in several messages: it is the sender's `network.cluster` setting, or "" if that is unset.

@@ -7,9 +7,9 @@ generates the help, the manual page and shell completion.
 
 from __future__ import annotations
 
+from gossipd.base.text import format_duration
 from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
 from gossipd.ctl.cli.spec_types import FLAG, JSON_FORMATS, LIST, SINGLE, Command, Option
-from gossipd.text import format_duration
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

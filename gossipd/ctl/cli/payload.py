@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import sys
 
+from gossipd.base.text import to_bytes
 from gossipd.client.calls import BODY_BYTES_MAX
 from gossipd.ctl.cli.arguments import Arguments, UsageError
-from gossipd.text import to_bytes
 
 STDIN_BYTES_MAX = 1 << 20  # more than any daemon accepts; keeps endless input from being read forever
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import printable
 from gossipd.client.blocking import AlertTest
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import CommandFailed, Exit, show
 from gossipd.ctl.text.progress import Progress
-from gossipd.text import printable
 
 TIMEOUT_S = 600.0  # The default of --timeout. Each handler runs twice, by default for up to a minute each time.
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from time import sleep, time
 
+from gossipd.base.text import format_duration, printable, rfc3339
 from gossipd.client.blocking import Discovered
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
@@ -11,7 +12,6 @@ from gossipd.ctl.text.columns import KEEP, MINOR, NAMES, WHOLE
 from gossipd.ctl.text.output import Exit, show, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.tables import table
-from gossipd.text import format_duration, printable, rfc3339
 
 WAIT_S = 1.0  # the default of --wait
 

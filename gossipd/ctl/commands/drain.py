@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from shlex import join
 
+from gossipd.base.text import printable
 from gossipd.client.blocking import ConnectionLost, ServiceInstance, TimedOut
 from gossipd.client.drains import NotDrained, StillDrained, UnknownServices
 from gossipd.client.operations.drain import (
@@ -34,7 +35,6 @@ from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, show_message, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.model.services.tags import describe_reason
-from gossipd.text import printable
 
 DRAIN_WAIT_S = 5.0  # the default of --wait: time for gossip, a handler's interval and a balancer's reload
 UNDRAIN_WAIT_S = 60.0

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from gossipd.base.text import printable
 from gossipd.client.blocking import ClientError
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import Exit, show, warn
-from gossipd.text import printable
 
 
 def run(arguments: Arguments) -> int:

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Collection
 from functools import partial
 
+from gossipd.base.text import format_duration, pluralize, printable
 from gossipd.client.blocking import ClientError
 from gossipd.client.operations.forget import (
     FailureTimesUnavailable,
@@ -28,7 +29,6 @@ from gossipd.ctl.text.output import CommandFailed, Exit, fit_prose, show, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.model.ranges import RangeError, fold, name_order, names_for
-from gossipd.text import format_duration, pluralize, printable
 
 NAME_LINES_MAX = 10  # on a terminal, the list of forgotten members is cut after this many lines
 INDENT = "    "

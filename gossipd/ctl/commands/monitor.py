@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import sys
 
+from gossipd.base.text import printable
 from gossipd.client.blocking import ConnectionLost
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import CommandFailed, Exit
 from gossipd.ctl.text.progress import exit_when_reader_closes
-from gossipd.text import printable
 
 SERF_LEVEL_NAMES = {"warning": "warn", "error": "err"}  # the levels that the RPC protocol spells differently
 

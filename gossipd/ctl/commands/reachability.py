@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from time import monotonic, time
 
+from gossipd.base.text import display_width, printable
 from gossipd.client.blocking import Client, PathResult, PathTest, Query, Trouble
 from gossipd.client.calls import PING_QUERY
 from gossipd.client.daemon_state import DaemonState
@@ -22,7 +23,6 @@ from gossipd.ctl.text.terminal import terminal_size
 from gossipd.ctl.text.wrapping import wrap
 from gossipd.model.advice import advise, command
 from gossipd.model.trouble_groups import by_importance
-from gossipd.text import display_width, printable
 
 PASSED, FAILED, INCONCLUSIVE, SKIPPED = RESULTS = "passed", "failed", "inconclusive", "skipped"
 TEST_HEADING = ["TEST", "RESULT", "OBSERVED"]

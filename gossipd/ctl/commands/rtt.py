@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import printable
 from gossipd.client.blocking import Client
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
@@ -9,7 +10,6 @@ from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import CommandFailed, Exit, show
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.ctl.text.wrapping import fill_lines
-from gossipd.text import printable
 
 
 def run(arguments: Arguments) -> int:

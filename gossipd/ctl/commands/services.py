@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 
+from gossipd.base.text import format_duration, printable
 from gossipd.client.blocking import Member, ServiceInstance
 from gossipd.client.daemon_state import DaemonState
 from gossipd.client.services import list_instances, services_in
@@ -18,7 +19,6 @@ from gossipd.ctl.text.tables import count_states, is_taller_than_screen, table
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.model.ranges import name_order
 from gossipd.model.services.tags import ServiceState, describe_reason
-from gossipd.text import format_duration, printable
 
 # The order of the rows of a long table. The last ones stay on the screen, and only those that are down have a reason.
 STATES = (ServiceState.UP, ServiceState.FAILED, ServiceState.DRAINED, ServiceState.DOWN)

@@ -7,6 +7,7 @@ import sys
 from datetime import datetime, timedelta
 from time import time
 
+from gossipd.base.text import format_duration, pluralize, printable, to_bytes
 from gossipd.client.blocking import Client, SilenceChange
 from gossipd.client.operations.query_sender import invoking_user
 from gossipd.client.services import services_in
@@ -21,7 +22,6 @@ from gossipd.ctl.text.output import CommandFailed, Exit, show, show_message, war
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.tables import table
 from gossipd.model.silences import LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX
-from gossipd.text import format_duration, pluralize, printable, to_bytes
 
 ADD_OPTIONS = ("node", "service", "all", "for", "until", "reason", "force")
 EXAMPLE = "gossipctl silence add --node NAME --for 2h --reason 'new disk'"

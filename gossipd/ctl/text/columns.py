@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import display_width
 from gossipd.ctl.text.output import BOLD, COLORS, colored, colors_wanted
-from gossipd.text import display_width
 
 GAP = "  "  # separates the columns
 

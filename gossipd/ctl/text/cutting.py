@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from gossipd.text import display_width
+from gossipd.base.text import display_width
 
 ELLIPSIS = "…"
 ASCII_ELLIPSIS = "..."

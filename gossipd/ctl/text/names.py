@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import sys
 
+from gossipd.base.text import display_width, printable
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.model.ranges import fold, fold_within, name_order
-from gossipd.text import display_width, printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -10,8 +10,8 @@ import os
 import sys
 from time import monotonic
 
+from gossipd.base.text import printable, to_bytes
 from gossipd.ctl.cli.arguments import Arguments, CommandLineError
-from gossipd.text import printable, to_bytes
 
 
 class Exit:

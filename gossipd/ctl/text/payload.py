@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gossipd.text import printable, to_text
+from gossipd.base.text import printable, to_text
 
 
 def payload_json(payload: bytes | None) -> dict[str, str | None]:

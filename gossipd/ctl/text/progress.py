@@ -7,11 +7,11 @@ import select
 import sys
 from time import monotonic
 
-from gossipd.cpython import allocate_lock, signal
+from gossipd.base.cpython import allocate_lock, signal
+from gossipd.base.text import display_width
 from gossipd.ctl.text.output import Exit, warn
 from gossipd.ctl.text.stdout import raise_on_lost_output
 from gossipd.ctl.text.terminal import COLUMNS_DEFAULT
-from gossipd.text import display_width
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

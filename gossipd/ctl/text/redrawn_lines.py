@@ -8,7 +8,7 @@ characters remain in the result, and the caller must escape them.
 
 from __future__ import annotations
 
-from gossipd.text import display_width, to_text
+from gossipd.base.text import display_width, to_text
 
 ESCAPE = "\x1b"
 TAB_COLUMNS = 8

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import display_width
 from gossipd.ctl.text.cutting import ellipsis
-from gossipd.text import display_width
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -13,10 +13,10 @@ from __future__ import annotations
 
 import sys
 
+from gossipd.base.text import display_width
 from gossipd.ctl.text.columns import GAP, KEEP, MINOR, NAMES, PATH, REASON, TEXT, WHOLE, align
 from gossipd.ctl.text.cutting import cut_end, cut_middle, cut_start, ellipsis
 from gossipd.ctl.text.short_names import shorten_names
-from gossipd.text import display_width
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import display_width
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.text.columns import KEEP, TEXT, align, table_width
 from gossipd.ctl.text.output import DIM, colored, colors_wanted
 from gossipd.ctl.text.terminal import PROMPT_ROWS, terminal_size
-from gossipd.text import display_width
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gossipd.text import display_width
+from gossipd.base.text import display_width
 
 COMMAND_INDENT = "  "  # sets off a command that has a line of its own
 

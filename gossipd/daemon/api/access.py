@@ -7,10 +7,10 @@ from http import HTTPStatus
 
 import h11
 
+from gossipd.base.text import to_bytes, to_text
 from gossipd.config.sections import ApiSection
 from gossipd.core.api.requests import Refusal, Request, parse_request, split_target
 from gossipd.model.loopback_host import LOOPBACK_HOST
-from gossipd.text import to_bytes, to_text
 
 READ_ONLY = (
     "this API is read-only, and has no key-value store or sessions; define a service with [[service]] in gossipd's "

@@ -14,8 +14,8 @@ from typing import Any
 
 from msgpack import Packer
 
-from gossipd.msgpack_reader import Malformed
-from gossipd.text import to_text
+from gossipd.base.msgpack_reader import Malformed
+from gossipd.base.text import to_text
 
 # --- Field converters. As in Go, nil or a missing field gives the zero value. A wrong type raises Malformed. ---
 

@@ -17,6 +17,7 @@ from math import inf
 
 import trio
 
+from gossipd.base.text import to_bytes
 from gossipd.config.check_url import CheckUrl
 from gossipd.config.services import Service
 from gossipd.core.addresses import Address, format_address
@@ -31,7 +32,6 @@ from gossipd.daemon.services.tls import tls_context
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import ConfigError, GossipdError
 from gossipd.model.services.tags import NETWORK, NOT_HTTP, PARTIAL, REFUSED, TIMEOUT, TLS
-from gossipd.text import to_bytes
 
 RESULT_GRACE_S = 10.0  # The handler service may need this much longer than a command's timeout to start and reply.
 DETAIL_LENGTH_MAX = 200  # This many characters of a command's last line are kept.

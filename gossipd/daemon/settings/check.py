@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pwd import getpwnam
 
+from gossipd.base.paths import SERVICE_USER
 from gossipd.config.flags import Arguments
 from gossipd.config.handlers import Handler
 from gossipd.config.keyring import add_credential, credential_key
@@ -39,7 +40,6 @@ from gossipd.daemon.system.sandbox import PRIVILEGED_PORTS, lowest_port, port_wa
 from gossipd.errors import ConfigError
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.shell import REDIRECTION_WARNING, is_command_misread, is_script_misread
-from gossipd.paths import SERVICE_USER
 
 SERVICE_SETTINGS = "/etc/gossipd"
 """The settings directory of the packaged service, as in systemd/gossipd.service."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 
+from gossipd.base.text import to_bytes
 from gossipd.daemon.log.output import StderrHandler, serf_line
-from gossipd.text import to_bytes
 
 MESSAGE_PREFIX = "==> "
 DETAIL_PREFIX = "    "

@@ -60,8 +60,8 @@ def test_connection_options_may_come_before_or_after_the_command(ctl, daemon, mo
 def test_the_users_own_socket_is_tried_by_default(ctl, monkeypatch, tmp_path):
     monkeypatch.delenv("GOSSIPCTL_RPC")
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
-    monkeypatch.setattr("gossipd.paths.SYSTEM_SOCKET", str(tmp_path / "no"))
-    monkeypatch.setattr("gossipd.paths.SHARED_DIR", str(tmp_path))
+    monkeypatch.setattr("gossipd.base.paths.SYSTEM_SOCKET", str(tmp_path / "no"))
+    monkeypatch.setattr("gossipd.base.paths.SHARED_DIR", str(tmp_path))
     (tmp_path / "gossipd").mkdir()
     (tmp_path / "gossipd/rpc.sock").touch()
     assert f"{tmp_path}/gossipd/rpc.sock" in ctl("members")[2]

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from gossipd.base.paths import SYSTEM_SOCKET
 from gossipd.client.blocking import TimedOut, Unreachable
 from gossipd.ctl.main import report_error
 from gossipd.errors import how_to_get_access
-from gossipd.paths import SYSTEM_SOCKET
 from tests.support.screens import assert_screen
 from tests.unit.daemon.rpc.fakes import a_member
 

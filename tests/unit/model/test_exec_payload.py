@@ -12,6 +12,7 @@ from hashlib import sha256
 
 import pytest
 
+from gossipd.base.text import to_bytes
 from gossipd.model.exec_payload import (
     INPUT_BYTES_MAX,
     LOGGED_COMMAND_BYTES_MAX,
@@ -20,7 +21,6 @@ from gossipd.model.exec_payload import (
     logged_command,
 )
 from gossipd.model.live_output import Piece, PieceRequest
-from gossipd.text import to_bytes
 from tests.support.paths import ROOT
 from tests.support.processes import WAIT_S
 

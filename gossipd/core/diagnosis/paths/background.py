@@ -19,6 +19,7 @@ from heapq import nsmallest
 from math import inf
 from random import Random
 
+from gossipd.base.text import to_bytes
 from gossipd.core.diagnosis.evidence.hints import Hints
 from gossipd.core.diagnosis.paths.path import TESTS, Test
 from gossipd.core.diagnosis.paths.rounds import Rounds
@@ -26,7 +27,6 @@ from gossipd.core.diagnosis.paths.tester import Tester
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import ALIVE, Member
 from gossipd.model.troubles import TroubleCause
-from gossipd.text import to_bytes
 
 WATCHED = 3
 ROUTINE_INTERVALS = 105

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from gossipd.base.text import to_bytes, to_text
 from gossipd.core.addresses import pack_ip, unpack_ip
 from gossipd.core.wire.codec import (
     NAME_MAX,
@@ -30,7 +31,6 @@ from gossipd.core.wire.codec import (
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
 from gossipd.model.troubles import TroubleCause
-from gossipd.text import to_bytes, to_text
 
 REASON_BYTES_MAX = 200
 """The reason of a trouble is cut to this length on the wire."""

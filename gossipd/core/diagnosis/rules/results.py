@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
+from gossipd.base.text import format_duration
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis.evidence.signs import SIGN_KEPT_S, Sign
 from gossipd.core.diagnosis.paths import loss
@@ -24,7 +25,6 @@ from gossipd.core.swim.probe import FIREWALL_ERROR
 from gossipd.core.swim.probe_history import BEHIND_S
 from gossipd.core.wire.reasons import KEY_REASONS, OTHER_CLUSTER, RESET, WRONG_LABEL
 from gossipd.model.troubles import Reason, TroubleCause, traits_of
-from gossipd.text import format_duration
 
 SILENT_PINGS = 5
 """A member does not respond if this many pings in a row are lost, and TCP fails too."""

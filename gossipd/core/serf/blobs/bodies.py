@@ -13,6 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from random import Random
 
+from gossipd.base.text import to_bytes
 from gossipd.core.commands import Report, ScriptResult
 from gossipd.core.effects import Effect, Emit
 from gossipd.core.events import NOT_RUN_STATUS, QueryEvent
@@ -23,7 +24,6 @@ from gossipd.core.serf.queries.results import ScriptReports
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.core.swim.config import SwimConfig
 from gossipd.errors import WireError
-from gossipd.text import to_bytes
 
 AWAITED_MAX = 32
 """The number of bodies that a node waits for at once. Further queries fail."""

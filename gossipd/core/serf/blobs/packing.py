@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from gossipd.base.text import to_bytes
 from gossipd.core.commands import StartQuery
 from gossipd.core.serf.blobs.references import REFERENCE_BYTES
 from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, encode_query
@@ -21,7 +22,6 @@ from gossipd.core.serf.queries.filters import encode_filters
 from gossipd.core.serf.queries.internal import INTERNAL_PREFIX
 from gossipd.core.serf.queries.repeats import COPY_MAX_S, addressed_to
 from gossipd.errors import CommandError
-from gossipd.text import to_bytes
 
 BODY_BYTES_MAX = 1_000_000
 """The size limit for the payload and the signature together."""

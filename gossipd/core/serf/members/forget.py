@@ -23,6 +23,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from math import inf
 
+from gossipd.base.text import to_bytes
 from gossipd.core.addresses import Address
 from gossipd.core.commands import (
     Forget,
@@ -50,7 +51,6 @@ from gossipd.core.wire.messages import PushPull
 from gossipd.core.wire.reasons import BAD_TYPE
 from gossipd.errors import CommandError, WireError
 from gossipd.model.forget_errors import still_alive_error, unknown_member_error
-from gossipd.text import to_bytes
 
 FORGOTTEN = b"\x01"
 """The start of a response from a node that has removed the members. The positions of those that it kept follow."""

@@ -25,6 +25,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from gossipd.base.text import to_bytes, to_text
 from gossipd.core.addresses import Address, format_address, plain_ip, unpack_ip
 from gossipd.core.commands import QueryAnswer, QueryOutcome, StartQuery
 from gossipd.core.effects import ERROR, INFO, WARNING, Effect, NameLost, Notice
@@ -40,7 +41,6 @@ from gossipd.core.swim.table import Member
 from gossipd.core.timers import TokenBucket
 from gossipd.core.wire.messages import Alive
 from gossipd.errors import CommandError, WireError
-from gossipd.text import to_bytes, to_text
 
 CONFLICT_QUERY = "_serf_conflict"
 """The name of the internal query for a vote. Its payload is the disputed name."""

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from struct import Struct
 
+from gossipd.base.text import to_bytes, to_text
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
-from gossipd.text import to_bytes, to_text
 
 BLOCK_NAMES_MAX = 256
 """The names in one block. A response identifies each of them by one byte."""

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
+from gossipd.base.text import to_text
 from gossipd.core.wire.codec import pack, take_str, unpack_map
 from gossipd.errors import WireError
 from gossipd.re2.machine import Regex, Work
 from gossipd.re2.parser import RegexError
-from gossipd.text import to_text
 
 # The type bytes of the two kinds of filters
 NODES = b"\x00"

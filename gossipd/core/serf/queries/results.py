@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import chain, repeat
 
+from gossipd.base.text import to_bytes
 from gossipd.core.commands import Report, ScriptResult
 from gossipd.core.effects import Effect
 from gossipd.core.serf.blobs.blobs import Blobs
@@ -19,7 +20,6 @@ from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, QueryResponse, de
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder, report_token
 from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
 from gossipd.errors import CommandError, WireError
-from gossipd.text import to_bytes
 
 RUNNING_PAUSES_S = (0.5, 1.0, 2.0, 4.0)
 """The pauses before the first reports that scripts are running. Quick scripts end before the first one."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 from dataclasses import dataclass
 
+from gossipd.base.text import to_bytes
 from gossipd.core.commands import AnnounceRollingRun, QueryAnswer, QueryOutcome, RollingRun, StartQuery
 from gossipd.core.effects import Effect, Reply
 from gossipd.core.serf.messages import PING
@@ -18,7 +19,6 @@ from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.wire.codec import pack, take_truncated_text, take_uint, unpack_map
 from gossipd.errors import CommandError, WireError
-from gossipd.text import to_bytes
 
 SEARCH_TIMEOUT_S = 1.0
 """How long a node waits for members that do not answer. The search only leads to a warning, so it must be quick."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 from dataclasses import replace
 from random import Random
 
+from gossipd.base.text import format_duration, to_bytes
 from gossipd.core.commands import AddSilence, EndSilence, QueryAnswer, QueryOutcome, SilenceOutcome, StartQuery
 from gossipd.core.effects import INFO, Effect, Notice, Reply
 from gossipd.core.serf.members.roster import Roster
@@ -26,7 +27,6 @@ from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import CommandError
 from gossipd.model.services.tags import NAME_LENGTH_MAX
 from gossipd.model.silences import ACTIVE_MAX, AUTHOR_BYTES_MAX, LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX, Silence
-from gossipd.text import format_duration, to_bytes
 
 STORED = b"\x01"
 """The response of a node that has the record."""

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from itertools import islice
 from time import localtime, monotonic, strftime, time
 
+from gossipd.base.text import printable, rfc3339
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Event, Member
 from gossipd.client.operations.reconnection import reconnect
 from gossipd.ctl import journal
@@ -21,7 +22,6 @@ from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.tables import note_on_cuts
 from gossipd.ctl.text.terminal import COLUMNS_DEFAULT, terminal_size
 from gossipd.ctl.text.wrapping import fill_lines
-from gossipd.text import printable, rfc3339
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 
+from gossipd.base.text import printable
 from gossipd.client.blocking import SettingInfo
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
@@ -12,7 +13,6 @@ from gossipd.ctl.text.columns import KEEP, PATH, TEXT, table_width
 from gossipd.ctl.text.output import Exit, show, wrap_prose
 from gossipd.ctl.text.tables import table
 from gossipd.ctl.text.terminal import terminal_size
-from gossipd.text import printable
 
 SETTINGS_HEADING = ["SETTING", "VALUE", "FROM"]
 

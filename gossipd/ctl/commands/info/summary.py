@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import display_width, format_duration, printable
 from gossipd.client.blocking import Member
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.text.cutting import cut_end, ellipsis
 from gossipd.ctl.text.output import BOLD, colored, colors_wanted
 from gossipd.ctl.text.wrapping import wrap
 from gossipd.model.services.tags import DRAIN_ALL, YES
-from gossipd.text import display_width, format_duration, printable
 
 LABEL_WIDTH = 12  # the longest label and two spaces
 VALUE_WIDTH_MIN = 20  # a terminal that leaves less room has to wrap the lines itself

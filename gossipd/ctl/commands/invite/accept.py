@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import pluralize, printable, to_text
 from gossipd.client.blocking import Accepted, Client, ClientError
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
@@ -10,7 +11,6 @@ from gossipd.ctl.commands.invite.autostart import connect_or_start_service
 from gossipd.ctl.commands.invite.pasted_text import extract_invitation
 from gossipd.ctl.text.output import Exit, show_message, warn
 from gossipd.ctl.text.progress import Progress
-from gossipd.text import pluralize, printable, to_text
 
 
 def run(arguments: Arguments) -> int:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import sys
 from time import time
 
+from gossipd.base.text import format_duration, pluralize, printable, rfc3339
 from gossipd.client.blocking import NewInvitation
 from gossipd.ctl.cli.arguments import Arguments, UsageError, parse_integer
 from gossipd.ctl.commands.invite.autostart import connect_or_start_service
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import CommandFailed, Exit, show, warn
 from gossipd.ctl.text.tables import table
-from gossipd.text import format_duration, pluralize, printable, rfc3339
 
 USES_MAX = 1000  # the daemon's limit for --uses
 TTL_DEFAULT_S = 600

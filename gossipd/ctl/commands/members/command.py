@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from time import sleep, time
 
+from gossipd.base.text import format_duration, printable, rfc3339
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments, UsageError
@@ -12,7 +13,6 @@ from gossipd.ctl.connection import connect
 from gossipd.ctl.text.columns import align, table_width
 from gossipd.ctl.text.output import PREFIX, Exit, fit_prose, json_line, json_text, warn, wrap_prose
 from gossipd.ctl.text.terminal import PROMPT_ROWS, terminal_size
-from gossipd.text import format_duration, printable, rfc3339
 
 WATCH_INTERVAL_S = 1.0  # how often --watch polls the daemon
 

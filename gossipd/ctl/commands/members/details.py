@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from time import time
 
+from gossipd.base.text import display_width, format_duration, printable
 from gossipd.client.blocking import Member
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import is_local_daemon
@@ -13,7 +14,6 @@ from gossipd.ctl.text.columns import GAP, align, table_width
 from gossipd.ctl.text.output import COLORS, colored, colors_wanted, fit_prose
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.ctl.text.wrapping import fill_lines, wrap
-from gossipd.text import display_width, format_duration, printable
 
 RECENT_CHANGES_MAX = 10  # how many of the member's events are read from the journal
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import pluralize, printable
 from gossipd.client.blocking import Member
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.text.columns import KEEP, MINOR, NAMES, REASON, TEXT, WHOLE, align, table_width
@@ -11,7 +12,6 @@ from gossipd.ctl.text.tables import count_states, is_taller_than_screen, note_on
 from gossipd.ctl.text.terminal import PROMPT_ROWS
 from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, find_incidents
 from gossipd.model.ranges import name_order
-from gossipd.text import pluralize, printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

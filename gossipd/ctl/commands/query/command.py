@@ -6,12 +6,12 @@ import sys
 from math import inf
 from time import monotonic
 
+from gossipd.base.cpython import signal
 from gossipd.client.operations.query import run_at_once
 from gossipd.client.operations.query_sender import QuerySender, Request
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.client.operations.targets import Targets, UnknownTargets
-from gossipd.cpython import signal
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.cli.spec_types import FOLD, JSON, JSONL

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from errno import ELOOP
 
+from gossipd.base.text import printable, to_bytes
 from gossipd.client.operations.arrivals import Arrival
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.ctl.commands.query.summary_text import format_with_ranges, range_rows
@@ -13,7 +14,6 @@ from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, warn_verbatim
 from gossipd.files.links import resolve
 from gossipd.files.writer import create_file, remove_file, rename_file
-from gossipd.text import printable, to_bytes
 
 SUFFIX = ".out"
 FILE_MODE = 0o600

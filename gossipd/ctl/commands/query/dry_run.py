@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import pluralize, printable
 from gossipd.client.operations.arrivals import Receiver
 from gossipd.client.operations.query_sender import QuerySender, Request
 from gossipd.client.operations.rolling import preview_batches
@@ -14,7 +15,6 @@ from gossipd.ctl.commands.query.views import write_pieces
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import CommandFailed, Exit, json_line, show
 from gossipd.model.ranges import fold
-from gossipd.text import pluralize, printable
 
 
 def show_batches(arguments: Arguments, options: QueryOptions, request: Request) -> int:

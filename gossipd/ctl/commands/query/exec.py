@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 
+from gossipd.base.text import printable, to_text
 from gossipd.client.calls import BODY_BYTES_MAX
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.cli.payload import read_payload
@@ -17,7 +18,6 @@ from gossipd.ctl.text.progress import Progress
 from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, find_script_error
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.shell import REDIRECTION_WARNING, is_script_misread
-from gossipd.text import printable, to_text
 
 INPUT_ADVICE = "add --input - to pass it on, or </dev/null if it is not meant for the command"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import display_width, printable, to_bytes, to_text
 from gossipd.client.blocking import Answer
 from gossipd.client.operations.arrivals import Arrival
 from gossipd.client.operations.query_summary import QuerySummary
@@ -20,7 +21,6 @@ from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import BOLD, RED, colored, colors_wanted
 from gossipd.ctl.text.redrawn_lines import flatten, output_text
 from gossipd.model.ranges import fold, name_order
-from gossipd.text import display_width, printable, to_bytes, to_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -9,6 +9,7 @@ from itertools import chain
 from threading import Lock
 from time import monotonic
 
+from gossipd.base.text import printable
 from gossipd.client.operations.arrivals import Arrival, Omission
 from gossipd.client.operations.follow import Follower
 from gossipd.client.operations.query_sender import QuerySender
@@ -23,7 +24,6 @@ from gossipd.ctl.text.redrawn_lines import compact, flatten, flatten_unfinished
 from gossipd.ctl.text.short_names import shorten_names
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.model.live_output import CANNOT_FOLLOW, Piece
-from gossipd.text import printable
 
 HELD_CHARACTERS_MAX = 1 << 15  # an unfinished line that is longer than this, without what is overwritten, is printed
 HELD_S = 1.5  # on a terminal, so is one that has waited this long, such as "Building... "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import display_width, printable
 from gossipd.client.operations.arrivals import Arrival
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.targets import Targets
@@ -18,7 +19,6 @@ from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.redrawn_lines import output_text
 from gossipd.ctl.text.short_names import shorten_names
 from gossipd.ctl.text.terminal import terminal_size
-from gossipd.text import display_width, printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

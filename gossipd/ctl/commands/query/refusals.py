@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from shlex import quote
 
+from gossipd.base.text import printable
 from gossipd.client.operations.signing_key import AgentKey, SigningKey, certificate_beside
 from gossipd.ctl.text.output import INDENT, warn, write_error
-from gossipd.text import printable
 
 
 def list_keys(key: SigningKey) -> None:

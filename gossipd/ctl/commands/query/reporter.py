@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from gossipd.base.cpython import signal
+from gossipd.base.text import pluralize, printable
 from gossipd.client.operations.query_sender import QuerySender
 from gossipd.client.operations.targets import Targets
-from gossipd.cpython import signal
 from gossipd.ctl.text.progress import Progress
 from gossipd.model.ranges import fold
-from gossipd.text import pluralize, printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -12,6 +12,7 @@ import syslog
 from collections.abc import Sequence
 from shlex import quote
 
+from gossipd.base.text import format_duration, pluralize, printable, to_bytes, to_text
 from gossipd.client.operations.query_progress import Obstacle
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.ctl.cli.arguments import Arguments
@@ -23,7 +24,6 @@ from gossipd.ctl.commands.query.views import clause
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import warn, warn_verbatim
 from gossipd.ctl.text.terminal import terminal_size
-from gossipd.text import format_duration, pluralize, printable, to_bytes, to_text
 
 PAYLOAD_SHOWN_BYTES_MAX = 1024  # the command reads a longer payload from standard input
 SEPARATE_NODES_WIDTH_MAX = 40  # on a terminal, the command has ranges instead of a wider list of names

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from time import localtime, strftime
 
+from gossipd.base.text import printable, rfc3339, to_text
 from gossipd.client.operations.arrivals import Arrival
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.ctl.cli.arguments import Arguments
@@ -17,7 +18,6 @@ from gossipd.ctl.text.tables import table
 from gossipd.model.command_list import CANNOT_LIST, LIST_PAYLOAD, RunningCommand, decode_list
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.ranges import fold, name_order
-from gossipd.text import printable, rfc3339, to_text
 
 TIME_FORMAT = "%b %d %H:%M"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gossipd.base.text import format_duration, printable
 from gossipd.client.operations.query_progress import (
     AskingAgent,
     AwaitingFirstChecks,
@@ -36,7 +37,6 @@ from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.short_names import shorten_names
 from gossipd.model.ranges import fold
 from gossipd.model.services.tags import Announcement, describe_reason
-from gossipd.text import format_duration, printable
 
 NAME_WIDTH = 20  # a longer name would push the reason for a wait off the progress line
 

@@ -6,12 +6,12 @@ names would run its script again, so the members on which something may have gon
 
 from __future__ import annotations
 
+from gossipd.base.text import display_width, printable
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import INDENT
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.model.ranges import fold
-from gossipd.text import display_width, printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

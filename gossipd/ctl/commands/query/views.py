@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 
+from gossipd.base.text import printable
 from gossipd.client.blocking import Answer
 from gossipd.client.operations.arrivals import Arrival, Omission, Receiver
 from gossipd.client.operations.outputs import FAILURES_MAX_S, HELD_BYTES_MAX, KEPT_BYTES_MAX, MIB
@@ -16,7 +17,6 @@ from gossipd.ctl.text.output import Exit, warn, warn_verbatim
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.redrawn_lines import output_text
 from gossipd.ctl.text.stdout import is_output_lost
-from gossipd.text import printable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -7,6 +7,7 @@ import stat
 from contextlib import suppress
 from shlex import quote
 
+from gossipd.base.text import to_text
 from gossipd.client.blocking import Member
 from gossipd.ctl.commands.render.safeguard import MEMBERS_SUFFIX
 from gossipd.ctl.commands.render.selection import members_in_text
@@ -28,7 +29,6 @@ from gossipd.model.generated_files import (
 )
 from gossipd.render.block import Block
 from gossipd.render.managed_file import NEW_FILE_MODE, Rejected, create_copy
-from gossipd.text import to_text
 
 
 class Authorship:

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
+from gossipd.base.text import printable
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.cli.render_part import rendered_part
@@ -28,7 +29,6 @@ from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from gossipd.render.block import Block, Parts
 from gossipd.render.jinja_install import jinja2_install_command
 from gossipd.render.managed_file import ManagedFile, Rejected, lock_directory
-from gossipd.text import printable
 
 try:
     import jinja2  # noqa: F401

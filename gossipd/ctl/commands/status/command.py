@@ -7,6 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from time import time
 
+from gossipd.base.text import pluralize, printable
 from gossipd.client.blocking import TimedOut, Unreachable
 from gossipd.client.calls import parse_address
 from gossipd.client.operations.health import HealthUnknown, Report, wait_for_health, with_members
@@ -19,7 +20,6 @@ from gossipd.ctl.connection import TIMEOUT_S, connect, explicit_address, is_loca
 from gossipd.ctl.text.output import CommandFailed, Exit, json_text, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.terminal import terminal_size
-from gossipd.text import pluralize, printable
 
 COUNT_MAX = 10**6  # The upper limit of the options that count members.
 NAGIOS_TIMEOUT_S = 5.0  # The default of --timeout with --nagios, because NRPE gives a plug-in 10 s.

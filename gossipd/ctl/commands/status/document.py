@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from gossipd.base.text import printable, rfc3339
 from gossipd.client.blocking import Trouble
 from gossipd.client.operations.health import Report
 from gossipd.ctl.silences import silence_json
 from gossipd.model.trouble_groups import TroubleGroup, by_importance, group_troubles
-from gossipd.text import printable, rfc3339
 
 
 def status_json(report: Report, now: float) -> dict[str, object]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from gossipd.base.text import display_width, format_duration, pluralize, printable
 from gossipd.client.blocking import Silence, Trouble
 from gossipd.client.operations.health import Report
 from gossipd.ctl.silences import describe_end, describe_scope
@@ -21,7 +22,6 @@ from gossipd.model.incidents import LENGTH_MAX_S
 from gossipd.model.ranges import name_order
 from gossipd.model.trouble_groups import TroubleGroup, group_troubles
 from gossipd.model.troubles import THIS_MACHINE, TroubleCause, first_few
-from gossipd.text import display_width, format_duration, pluralize, printable
 
 INDENT = "    "
 PIPE_COLUMNS = 400  # In a pipe, each sentence stays on one line, and only long lists of names are broken.

@@ -8,6 +8,7 @@ from enum import StrEnum
 from functools import lru_cache
 from itertools import count
 
+from gossipd.base.text import pluralize, printable
 from gossipd.client.blocking import Member, Trouble
 from gossipd.client.operations.health import Report
 from gossipd.ctl.commands.status.screen import headline
@@ -15,7 +16,6 @@ from gossipd.ctl.commands.web.sources import Reading
 from gossipd.model.ranges import name_order
 from gossipd.model.trouble_groups import TroubleGroup, group_troubles
 from gossipd.model.troubles import TroubleCause, traits_of
-from gossipd.text import pluralize, printable
 
 SORT_KEYS_MAX = 16384  # enough for the names, addresses and tags of several thousand members
 

@@ -10,6 +10,7 @@ from functools import cache, lru_cache, partial
 from math import inf
 from typing import Any
 
+from gossipd.base.text import printable
 from gossipd.client.blocking import Silence, Trouble
 from gossipd.ctl.commands.status.document import advice_json
 from gossipd.ctl.commands.web.cluster import Cluster, State, cached_order
@@ -25,7 +26,6 @@ from gossipd.model.services.tags import ServiceState
 from gossipd.model.shared_tags import SharedTag
 from gossipd.model.trouble_groups import as_example
 from gossipd.model.troubles import NAMES_SHOWN
-from gossipd.text import printable
 
 NAME_WIDTH = 24  # longer names lose their domains
 TAG_VALUES_MAX = 100  # a tag with more values than this is not offered as a filter, but can be searched

@@ -11,8 +11,8 @@ from html import escape
 from pathlib import Path
 from typing import Any
 
+from gossipd.base.text import printable
 from gossipd.ctl.text.output import encode_json
-from gossipd.text import printable
 
 # The files that are inlined, in this order. Each becomes an element of its own.
 STYLES = ("page.css", "members.css")

@@ -14,13 +14,13 @@ from secrets import token_urlsafe
 from time import monotonic, time
 from urllib.parse import parse_qs
 
+from gossipd.base.text import printable
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.commands.web.bounded_http import BoundedHandler, BoundedServer
 from gossipd.ctl.commands.web.data import error_data
 from gossipd.ctl.commands.web.document import render_page
 from gossipd.ctl.commands.web.feed import Feed, compress
 from gossipd.model.loopback_host import LOOPBACK_HOST
-from gossipd.text import printable
 
 HOST = "127.0.0.1"
 PROTECTIVE_HEADERS = {

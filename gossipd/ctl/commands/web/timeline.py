@@ -8,11 +8,11 @@ from math import inf
 from operator import attrgetter
 from typing import NamedTuple
 
+from gossipd.base.text import to_bytes
 from gossipd.ctl.commands.web.cluster import URGENCY, Cluster, State
 from gossipd.ctl.commands.web.history import Ending, Episode, History
 from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, find_incidents
 from gossipd.model.shared_tags import SharedTag, find_shared_tags
-from gossipd.text import to_bytes
 
 PERIOD_MIN_S = 60.0  # the period of --since is shown at least this long
 PERIOD_DEFAULT_S = 3600.0  # its length if neither --since nor the journal says when it begins

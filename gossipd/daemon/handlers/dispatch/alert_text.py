@@ -7,13 +7,13 @@ import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from time import localtime, strftime
 
+from gossipd.base.text import format_duration, printable, rfc3339
 from gossipd.core.alerting.recovery import Ending, Outcome
 from gossipd.core.alerting.reports import Described, Report, State, with_observer
 from gossipd.core.alerts.ledger import Alert, Reported
 from gossipd.core.alerts.sightings import QUIET_S
 from gossipd.core.events import TroubleEvent
 from gossipd.model.troubles import NAMES_SHOWN, TroubleCause, first_few, traits_of
-from gossipd.text import format_duration, printable, rfc3339
 
 SUMMARY_MAX = 200  # The characters of a summary, which must fit the subject of a mail.
 TEXT_MAX = 30_000  # The characters of a text. The kernel rejects a variable of more than 128 KiB.

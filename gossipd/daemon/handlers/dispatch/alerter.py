@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import trio
 
+from gossipd.base.text import printable, to_bytes
 from gossipd.config.handlers import Handler
 from gossipd.core.alerting.alerter import Alerter
 from gossipd.core.alerting.outbox import ID_BYTES
@@ -30,7 +31,6 @@ from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.model.advice import advise, command
 from gossipd.model.troubles import Trouble, TroubleCause
-from gossipd.text import printable, to_bytes
 
 STEP_MIN_S = 0.02  # The pause between two steps, so that a bug cannot make the loop spin.
 ERROR_CHARACTERS_MAX = 300  # `status` shows this much of the end of a failed script's output.

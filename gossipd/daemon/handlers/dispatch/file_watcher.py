@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 import trio
 
+from gossipd.base.text import printable
 from gossipd.daemon.health.faults import Fault, Faults
 from gossipd.daemon.state.files import read_small_file
 from gossipd.daemon.state.write_faults import VERIFY_S
@@ -36,7 +37,6 @@ from gossipd.model.generated_files import (
     record_path,
 )
 from gossipd.model.troubles import first_few
-from gossipd.text import printable
 
 GRACE_S = 20.0  # A change must last this long, because a run by hand records its text only after its reload.
 

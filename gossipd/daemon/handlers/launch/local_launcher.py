@@ -10,6 +10,7 @@ from functools import partial
 from importlib import import_module
 from typing import Protocol
 
+from gossipd.base.text import to_text
 from gossipd.config.handlers import Handler
 from gossipd.core.guard import Guard
 from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE, inheritable_variables
@@ -25,7 +26,6 @@ from gossipd.model.exec_payload import is_list_request, listed_command, run_to_c
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.live_output import Piece, PieceRequest
 from gossipd.model.statement import run_id_of
-from gossipd.text import to_text
 
 
 class SignatureVerifier(Protocol):

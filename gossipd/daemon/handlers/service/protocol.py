@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from gossipd.base.text import to_bytes, to_text
 from gossipd.core.event_filters import QUERY, USER, EventFilter
 from gossipd.core.events import MEMBERS, TROUBLE
 from gossipd.core.wire.codec import (
@@ -31,7 +32,6 @@ from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused
 from gossipd.errors import WireError
 from gossipd.model.live_output import Piece, decode_piece
-from gossipd.text import to_bytes, to_text
 
 REQUEST_BYTES_MAX = 16 << 20  # A join of 65,000 members with 100 bytes of tags each takes 10 MB.
 REPLY_BYTES_MAX = 64 << 10  # This is ample for 8 KiB of output, and is all that earlier daemons accept.

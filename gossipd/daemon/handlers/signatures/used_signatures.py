@@ -17,9 +17,9 @@ import re
 from contextlib import suppress
 from hashlib import sha256
 
+from gossipd.base.text import to_bytes
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Refused
-from gossipd.text import to_bytes
 
 KEPT_S = 86400  # An entry is kept until there is one whose statement was signed this much later.
 ENTRIES_MAX = 20_000  # The oldest entries beyond this number are removed sooner. The directory then takes about 3 MB.

@@ -19,6 +19,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 import trio
 
+from gossipd.base.memory_file import memory_file
+from gossipd.base.text import to_bytes, to_text
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import QUERY, matches_kind_and_name
 from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE
@@ -33,13 +35,11 @@ from gossipd.daemon.handlers.signatures.used_signatures import UsedSignatures
 from gossipd.daemon.state.files import state_file
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import ConfigError
-from gossipd.memory_file import memory_file
 from gossipd.model.exec_payload import logged_command
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.ssh_keys import key_fingerprint, parse_certificate, split_field, type_of
 from gossipd.model.ssh_signatures import ARMORED_BYTES_MAX, SshSignature, parse_ssh_signature
 from gossipd.model.statement import NAMESPACE, quoted, run_id_of, split_signature
-from gossipd.text import to_bytes, to_text
 
 VERIFY_TIMEOUT_S = 10.0  # This limits the verification of one query, including its work on the disk.
 REASONS_MAX = 3  # A refusal gives the reasons for this many identities.

@@ -6,10 +6,10 @@ import sys
 
 import pytest
 
+from gossipd.base.text import display_width
 from gossipd.ctl.main import report_error
 from gossipd.ctl.text.names import names_by_reason
 from gossipd.ctl.text.output import CommandFailed, fit_prose, warn, warn_verbatim
-from gossipd.text import display_width
 from tests.support.screens import assert_screen
 
 

@@ -7,9 +7,9 @@ from random import Random
 
 import pytest
 
+from gossipd.base.text import display_width
 from gossipd.ctl.text.names import names_in_lines, names_in_sentence
 from gossipd.model.ranges import expand, fold, fold_within
-from gossipd.text import display_width
 
 DOMAIN = ".eu-central-1.compute.internal"
 

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from gossipd.base.text import format_duration, printable, rfc3339
 from gossipd.ctl.text.output import COLORS, colored, elapsed_ms, json_line, json_text
-from gossipd.text import format_duration, printable, rfc3339
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text(),

@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
+from gossipd.base.text import display_width
 from gossipd.ctl.text.columns import KEEP, MINOR, NAMES, PATH, REASON, TEXT, WHOLE
 from gossipd.ctl.text.table_fitting import fit_table
-from gossipd.text import display_width
 
 HOST = "gke-shop-default-pool-x7kq"
 TAGS = "a=1," * 9 + "z=26"

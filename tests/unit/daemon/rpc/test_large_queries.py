@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgpack import packb
 
+from gossipd.base.msgpack_reader import ELEMENTS_MAX
 from gossipd.client import calls
 from gossipd.client.records import Outcome
 from gossipd.core.commands import (
@@ -19,7 +20,6 @@ from gossipd.core.events import QueryEvent
 from gossipd.core.serf.blobs import outputs, packing
 from gossipd.core.serf.blobs.references import reference_to
 from gossipd.daemon.rpc.connection import INPUT_BYTES_MAX, QUERY_BYTES_MAX, QUERY_ELEMENTS_MAX, BufferedBytes
-from gossipd.msgpack_reader import ELEMENTS_MAX
 from tests.unit.daemon.rpc.fakes import Client
 
 QUERY = {"Command": "query", "Seq": 1}

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from gossipd.base.text import display_width
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.commands.info.summary import summary
-from gossipd.text import display_width
 from tests.support.screens import assert_screen
 
 OWN = SimpleNamespace(address="192.0.2.1:7946", status="alive")

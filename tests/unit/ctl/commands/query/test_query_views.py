@@ -12,6 +12,7 @@ from hashlib import sha256
 
 import pytest
 
+from gossipd.base.text import to_bytes, to_text
 from gossipd.client.operations.outputs import HELD_BYTES_MAX
 from gossipd.ctl.commands.query import directory_view, json_views, views
 from gossipd.ctl.commands.query.directory_view import file_name
@@ -19,7 +20,6 @@ from gossipd.ctl.text import progress
 from gossipd.ctl.text.output import json_line, json_text
 from gossipd.ctl.text.payload import payload_json, payload_lines
 from gossipd.ctl.text.redrawn_lines import flatten
-from gossipd.text import to_bytes, to_text
 from tests.support.paths import ROOT
 from tests.unit.ctl.cluster import MIB, WAIT_S, long_text
 

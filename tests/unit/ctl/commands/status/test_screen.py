@@ -6,11 +6,11 @@ from random import Random
 
 import pytest
 
+from gossipd.base.text import display_width
 from gossipd.ctl.commands.status.screen import Room, headline, status_text
 from gossipd.ctl.text.wrapping import rows_needed
 from gossipd.model.advice import advise, command
 from gossipd.model.ranges import expand
-from gossipd.text import display_width
 from tests.support.screens import assert_screen
 from tests.unit.client.troubles import (
     HOUR,

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossipd.base.msgpack_reader import Malformed, Unpacker
 from gossipd.client.msgpack import NOTHING, SHORT_BYTES_MAX, Reader, pack
-from gossipd.msgpack_reader import Malformed, Unpacker
 
 
 def nested(inner):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.text import display_width, pluralize, printable
+from gossipd.base.text import display_width, pluralize, printable
 
 
 @pytest.mark.parametrize(

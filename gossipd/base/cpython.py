@@ -7,7 +7,7 @@ have everything that the command-line clients need.
 This is the only module that imports those private modules, so it is the one to change if CPython changes them. Add only
 modules that are built into the interpreter, or that `gossipctl members` loads anyway.
 
-    from gossipd.cpython import signal, socket
+    from gossipd.base.cpython import signal, socket
 
 `signal` and `socket` are used like the public modules, but their constants are plain integers instead of enums, and
 helpers written in Python (such as `socket.create_connection` and `signal.Signals`) are missing.

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from gossipd import paths
+from gossipd.base import paths
 from gossipd.daemon.rpc.listeners import bind_rpc_unix
 
 
