@@ -69,6 +69,12 @@ def test_readme_links_every_document():
     assert documents - pictures - {path for path, _ in links(ROOT / "README.md")} == set()
 
 
+def test_pages_name_versions_and_not_commits():
+    prose = {page: re.sub(r"(?s)```.*?```|`.*?`", "", page.read_text()) for page in PAGES}
+    commit = re.compile(r"(?<![\w-])(?=\w*\d)(?=\w*[a-f])[0-9a-f]{7,40}\b")
+    assert [(page.name, found) for page, text in prose.items() for found in commit.findall(text)] == []
+
+
 def test_guides_are_short():
     guides = [page for page in ROOT.glob("docs/*.md") if page.stem not in NOT_GUIDES]
     lengths = {page.name: len(re.findall(r"\S*\w\S*", page.read_text())) for page in guides}

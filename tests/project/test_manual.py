@@ -109,8 +109,8 @@ def section_text(name, section):
 @pytest.mark.parametrize(
     ("name", "where"),
     [
-        ("gossipctl.1", ["ctl", "client", "paths.py"]),
-        ("gossipd.8", ["daemon", "config", "__main__.py", "paths.py"]),
+        ("gossipctl.1", ["ctl", "client", "base"]),
+        ("gossipd.8", ["daemon", "config", "__main__.py", "base"]),
         ("gossipd-from-serf.7", ["serfcli"]),
     ],
 )
@@ -130,7 +130,7 @@ def test_no_other_package_reads_the_environment():
         for source in PACKAGE.rglob("*.py")
         if re.search(r"environ\b|getenv", source.read_text()) and "import os" in source.read_text()
     }
-    assert readers <= {"ctl", "client", "paths.py", "daemon", "serfcli"}
+    assert readers <= {"ctl", "client", "base", "daemon", "serfcli"}
 
 
 def test_the_handlers_page_lists_exactly_the_variables_that_handlers_get():

@@ -33,7 +33,8 @@ EXPOSURE_MAX = 1.5  # systemd-analyze security: 0 is fully sandboxed, 10 is unre
 
 BUILD = "import sys; from setuptools import build_meta; print(getattr(build_meta, 'build_' + sys.argv[1])('dist'))"
 COMMITTED = "2030-01-02T03:04:05Z"
-BUILT_VERSION = "0.1.20300102030405"
+RELEASE = gossipd.__version__.rpartition(".")[0]
+BUILT_VERSION = f"{RELEASE}.20300102030405"
 
 LAUNCHERS = {"bin/gossipd": "-I", "bin/gossipctl": "-IS", "bin/serf": "-IS", "libexec/gossipd-handlers": "-I"}
 SYSTEM_PYTHON = "/usr/bin/python3"
@@ -98,7 +99,7 @@ def test_a_later_commit_has_a_higher_version(clone, tmp_path):
     git(tmp_path, "clone", "-q", "--depth", "1", clone.as_uri(), "later")
     commit(tmp_path / "later", "2030-01-02T03:04:06Z")
     commit(tmp_path / "later", "2030-10-01T00:00:00Z")
-    assert [version_of(clone), version_of(tmp_path / "later")] == [BUILT_VERSION, "0.1.20301001000000"]
+    assert [version_of(clone), version_of(tmp_path / "later")] == [BUILT_VERSION, f"{RELEASE}.20301001000000"]
 
 
 @pytest.mark.slow

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import textwrap
+from datetime import date
 from pathlib import Path
 
 from tests.support.markdown_to_mdoc import to_mdoc
@@ -34,24 +35,31 @@ def reference() -> dict[Path, str]:
     return files
 
 
-def package_changelogs() -> dict[Path, str]:
-    """Return the files with the packages' changelogs, whose newest entries list the upgrade steps."""
-    section = (ROOT / "CHANGELOG.md").read_text().partition("### Before you upgrade\n")[2].partition("\n#")[0]
+def upgrade_steps(release: str, bullet: str) -> str:
+    """Return the upgrade steps in a section of CHANGELOG.md as a list in plain text."""
+    section = release.partition("### Before you upgrade\n")[2].partition("\n#")[0]
     plain = re.sub(r"\[([^]]+)\]\(docs/([^)#]+)[^)]*\)", r"\1 (\2)", section).replace("**", "").replace("`", '"')
-    items = [
-        "CHANGELOG.md and the pages named below are in /usr/share/doc/gossipd. Before you upgrade, check these steps:",
-        *(" ".join(step.split()) for step in plain.split("\n* ")[1:]),
-    ]
-    files = {}
-    for name, bullet, entry in (
-        ("debian/changelog", "  * ", r"(.*?\n\n).*?(\n\n -- .*)"),
-        ("rpm/gossipd.spec", "- ", r"(.*\n%changelog\n.*?\n).*?(\n\n.*|\n\Z)"),
-    ):
-        path = ROOT / "packaging" / name
-        ((head, tail),) = re.findall(entry, path.read_text(), re.DOTALL)
-        wrapper = textwrap.TextWrapper(79, bullet, " " * len(bullet), break_on_hyphens=False)
-        files[path] = head + "\n".join(map(wrapper.fill, items)) + tail
-    return files
+    items = f"CHANGELOG.md and the pages that it names are in /usr/share/doc/gossipd. {plain}".split("\n* ")
+    wrapper = textwrap.TextWrapper(79, bullet, " " * len(bullet), break_on_hyphens=False)
+    return "\n".join(wrapper.fill(" ".join(item.split())) for item in items)
+
+
+def package_changelogs() -> dict[Path, str]:
+    """Return the files with the packages' changelogs, which have an entry for each release."""
+    (maintainer,) = re.findall(r"^Maintainer: (.+)", (ROOT / "packaging/debian/control").read_text(), re.MULTILINE)
+    deb, rpm = [], []
+    for release in (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1:]:
+        heading = re.match(r"(\d+\.\d+) \((.+)\)\n", release)
+        assert heading, "a section of CHANGELOG.md begins like this: ## 0.2 (2027-01-01)"
+        version, day = f"{heading[1]}.0", date.fromisoformat(heading[2])
+        deb.append(
+            f"gossipd ({version}) unstable; urgency=medium\n\n{upgrade_steps(release, '  * ')}\n\n"
+            f" -- {maintainer}  {day:%a, %d %b %Y} 00:00:00 +0000\n"
+        )
+        rpm.append(f"* {day:%a %b %d %Y} {maintainer} - {version}-1\n{upgrade_steps(release, '- ')}\n")
+    spec = ROOT / "packaging/rpm/gossipd.spec"
+    head, marker, _ = spec.read_text().partition("\n%changelog\n")
+    return {ROOT / "packaging/debian/changelog": "\n".join(deb), spec: head + marker + "\n".join(rpm)}
 
 
 def generated() -> dict[Path, str]:
