@@ -29,6 +29,7 @@ SHIPPED = (
     r"usr/(bin|libexec)/gossip[\w-]+",
     r"usr/lib/sysusers\.d/gossipd\.conf",
     r"usr/lib/python3/dist-packages/gossipd/(\w+/)*(\w+\.(py|html|css|js)|completion\.(bash|fish|zsh))",
+    r"usr/lib/python3/dist-packages/gossipd/py\.typed",
     r"usr/share/(bash-completion|fish|zsh|lintian)/[\w.-]+/_?gossip\w+(\.fish)?",
     r"usr/share/doc/(python3-)?gossipd/([\w-]+\.md|changelog\.gz|copyright)",
     r"usr/share/(doc/)?(python3-)?gossipd/examples/(render/)?[\w-]+\.(toml|j2|cfg|py)",

@@ -48,9 +48,12 @@ PLAIN = {
 
 @pytest.fixture(scope="module")
 def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return make_clone(tmp_path_factory.mktemp("build") / "gossipd")
+
+
+def make_clone(directory: Path) -> Path:
     """Return a new git repository with a copy of the sources, committed at a known time."""
     need_program("git", "the version of packages")
-    directory = tmp_path_factory.mktemp("build") / "gossipd"
     shutil.copytree(
         ROOT, directory, ignore=shutil.ignore_patterns("__pycache__", ".git", ".venv", ".*_cache", "build", "dist")
     )
@@ -159,7 +162,7 @@ def test_a_source_archive_has_all_that_make_installs(clone, sdist, tmp_path):
             env=PLAIN,
         )
         installed.append({path.relative_to(into): path.read_bytes() for path in into.rglob("*") if path.is_file()})
-    assert installed[0] == installed[1]
+    assert installed[0] == installed[1] and Path("python/gossipd/py.typed") in installed[0]
     assert BUILT_VERSION.encode() in installed[1][Path("python/gossipd/__init__.py")]
     assert {str(path) for path in SOURCES if not (sdist / path).exists()} == set()
     named = {name for page in (ROOT / "man").iterdir() for name in re.findall(r"[\w-]+\.md\b", page.read_text())}
@@ -375,7 +378,7 @@ def test_the_package_holds_all_modules_and_what_they_read_and_nothing_else(wheel
     files = {
         str(path.relative_to(ROOT))
         for path in (ROOT / "gossipd").rglob("*.*")
-        if path.suffix == ".py" or path.match("commands/completion.*") or path.match("commands/web/*")
+        if path.suffix in (".py", ".typed") or path.match("commands/completion.*") or path.match("commands/web/*")
     }
     assert {name for name in wheel.namelist() if ".dist-info/" not in name} == files
 

@@ -16,26 +16,10 @@ from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.members.rejoin import AddressSource
 from gossipd.core.swim.config import SwimConfig
-from tests.support.paths import ROOT, VECTORS
-from tests.support.public_api import MODULES, describe
+from tests.support.paths import ROOT
+from tests.support.public_api import MODULES, accepts_the_same_calls, describe, recorded
 
-RELEASED = {
-    name: parameters
-    for name, *parameters in map(str.split, (VECTORS / "earlier/python_api.txt").read_text().splitlines())
-}
-
-
-def accepts_the_same_calls(old: list[str], new: list[str]) -> bool:
-    """Return True if every call that fits the `old` parameters also fits the `new` ones."""
-    old_positions = [name.rstrip("=") for name in old if not name.startswith("*")]
-    new_positions = [name.rstrip("=") for name in new if not name.startswith("*")]
-    old_required = {name.lstrip("*") for name in old if not name.endswith("=")}
-    new_required = {name.lstrip("*") for name in new if not name.endswith("=")}
-    return (
-        new_positions[: len(old_positions)] == old_positions
-        and new_required <= old_required
-        and {name.strip("*=") for name in old} <= {name.strip("*=") for name in new}
-    )
+RELEASED = recorded()
 
 
 @pytest.mark.parametrize(
@@ -50,6 +34,11 @@ def test_every_released_name_exists_and_accepts_the_same_calls():
     current = describe()
     assert sorted(RELEASED.keys() - current.keys()) == []
     assert [name for name, old in RELEASED.items() if not accepts_the_same_calls(old, current[name])] == []
+
+
+def test_every_public_name_and_parameter_is_recorded():
+    missing = [name for name, parameters in describe().items() if RELEASED.get(name) != parameters]
+    assert missing == [], "make these private, or run: python -m tests.support.public_api"
 
 
 def test_the_page_lists_exactly_the_modules_that_are_checked():

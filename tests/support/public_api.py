@@ -1,16 +1,18 @@
 """Describes the public Python API that docs/compatibility.md promises.
 
-After a release that adds to it, record it again:
-
-    python -m tests.support.public_api > tests/vectors/earlier/python_api.txt
+`python -m tests.support.public_api` adds new names and parameters to the record. It never removes any.
 """
 
 from __future__ import annotations
 
 import importlib
 import inspect
+import re
 from collections.abc import Iterator
 
+from tests.support.paths import VECTORS
+
+RECORD = VECTORS / "earlier/python_api.txt"
 MODULES = (
     "gossipd.client",
     "gossipd.client.blocking",
@@ -29,6 +31,24 @@ MODULES = (
 REEXPORTS = {"gossipd.client": "gossipd.client.blocking", "gossipd.trioclient": "gossipd.client.trio"}
 
 
+def recorded() -> dict[str, list[str]]:
+    """Return the record in the form of `describe`."""
+    return {name: parameters for name, *parameters in map(str.split, RECORD.read_text().splitlines())}
+
+
+def accepts_the_same_calls(old: list[str], new: list[str]) -> bool:
+    """Return True if every call that fits the `old` parameters also fits the `new` ones."""
+    old_positions = [name.rstrip("=") for name in old if not name.startswith("*")]
+    new_positions = [name.rstrip("=") for name in new if not name.startswith("*")]
+    old_required = {name.lstrip("*") for name in old if not name.endswith("=")}
+    new_required = {name.lstrip("*") for name in new if not name.endswith("=")}
+    return (
+        new_positions[: len(old_positions)] == old_positions
+        and new_required <= old_required
+        and {name.strip("*=") for name in old} <= {name.strip("*=") for name in new}
+    )
+
+
 def describe() -> dict[str, list[str]]:
     """Return the parameters of every public name, by its full name. A name that is not callable has none."""
     return dict(entry for module in MODULES for entry in _module_entries(module))
@@ -41,8 +61,13 @@ def _module_entries(module_name: str) -> Iterator[tuple[str, list[str]]]:
         yield from ((f"{module_name}.{name}", []) for name in exported if hasattr(module, name))
         return
     defined = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == module_name]
-    for name in sorted(getattr(module, "__all__", defined)):
-        if not name.startswith("_"):
+    assigned = re.findall(r"^(\w+)(?:: .+)? = ", inspect.getsource(module), re.MULTILINE)  # constants and aliases
+    for name in sorted(getattr(module, "__all__", {*defined, *assigned} - {"TYPE_CHECKING"})):
+        if name.startswith("_"):
+            continue
+        if name in assigned and name not in defined and not hasattr(module, "__all__"):
+            yield f"{module_name}.{name}", []
+        else:
             yield from _entries(f"{module_name}.{name}", getattr(module, name))
 
 
@@ -79,5 +104,8 @@ def _parameters(function: object) -> list[str]:
 
 
 if __name__ == "__main__":
-    for full_name, its_parameters in describe().items():
-        print(full_name, *its_parameters)
+    record = recorded()
+    for full_name, current in describe().items():
+        if accepts_the_same_calls(record.get(full_name, current), current):
+            record[full_name] = current
+    RECORD.write_text("".join(" ".join([name, *record[name]]) + "\n" for name in sorted(record)))
