@@ -14,6 +14,7 @@ from typing import NamedTuple
 from gossipd.base.text import to_bytes
 from gossipd.core.addresses import plain_ip
 from gossipd.core.dns.messages import AAAA, A, Name, RecordBody, is_too_long
+from gossipd.core.dns.ttl import ANSWER_TTL_S
 from gossipd.core.swim.table import Member
 from gossipd.model.panic_threshold import GONE
 
@@ -58,7 +59,7 @@ class Hosts:
         """Add a member that is not among the hosts."""
         ip = plain_ip(member.addr)
         rank = blake2b(to_bytes(f"{self._own_name} {member.name}"), digest_size=8).digest()
-        address = RecordBody(A if len(ip) == 4 else AAAA, ip)
+        address = RecordBody(A if len(ip) == 4 else AAAA, ip, ttl=ANSWER_TTL_S)
         host = Host(rank, member.name, self._labels_of(member), address, member.status in GONE)
         self.by_member[host.name] = host
         for one in self._named_by_address_with(host):

@@ -9,6 +9,7 @@ from operator import attrgetter
 
 from gossipd.core.dns.hosts import Host, Hosts
 from gossipd.core.dns.messages import AAAA, SRV, SRV_FIELDS, A, Name, RecordBody
+from gossipd.core.dns.ttl import ANSWER_TTL_S
 from gossipd.model.services.catalog import Used
 
 # All instances are equal.
@@ -81,7 +82,8 @@ class ServiceRecords:
                 addresses = [host.address]
             if (labels, port) not in seen:
                 seen.add((labels, port))
-                yield RecordBody(SRV, SRV_FIELDS.pack(_PRIORITY, _WEIGHT, port), labels + self._hosts.zone), addresses
+                fields = SRV_FIELDS.pack(_PRIORITY, _WEIGHT, port)
+                yield RecordBody(SRV, fields, labels + self._hosts.zone, ANSWER_TTL_S), addresses
 
 
 class Locations:

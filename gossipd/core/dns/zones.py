@@ -30,6 +30,7 @@ from enum import IntEnum
 from gossipd.core.dns.hosts import Hosts, split_labels
 from gossipd.core.dns.messages import SOA, Name, RecordBody, encode_name, lowercase
 from gossipd.core.dns.service_records import Locations, ServiceRecords
+from gossipd.core.dns.ttl import ANSWER_TTL_S
 from gossipd.core.serf.tags import decode_instance_tags
 from gossipd.core.swim.table import Member
 from gossipd.model.services.catalog import Catalog
@@ -42,8 +43,8 @@ _SERVICE = b"service"
 _NODE = b"node"
 _CONSUL = b"consul"
 _PROTOCOLS = (b"_tcp", b"_udp")
-# The serial number, three timers for secondary servers, of which there are none, and the TTL of negative answers.
-_SOA_NUMBERS = struct.pack(">5I", 1, 60, 60, 60, 0)
+_SOA_SERIAL = 1
+_SOA_TIMERS_S = 60, 60, 60  # Refresh, retry and expiry are for secondary servers, of which there are none.
 
 
 class Code(IntEnum):
@@ -221,7 +222,9 @@ class Zones:
 
 def _soa(zone: Name) -> RecordBody:
     """Return the SOA record of a zone. Every daemon is its own primary server."""
-    return RecordBody(SOA, encode_name((b"localhost",)) + encode_name((b"hostmaster", *zone)) + _SOA_NUMBERS)
+    names = encode_name((b"localhost",)) + encode_name((b"hostmaster", *zone))
+    numbers = struct.pack(">5I", _SOA_SERIAL, *_SOA_TIMERS_S, ANSWER_TTL_S)  # The last is the TTL of negative answers.
+    return RecordBody(SOA, names + numbers, ttl=ANSWER_TTL_S)
 
 
 def _by_type(records: Iterable[RecordBody]) -> dict[int, list[RecordBody]]:

@@ -50,6 +50,19 @@ def test_the_response_echoes_the_id_the_flags_and_the_case_of_the_question():
     assert response.edns == -1
 
 
+@pytest.mark.parametrize("ttl_s", [0, 7])
+def test_all_records_and_negative_answers_have_the_ttl_of_one_constant_which_is_zero(monkeypatch, ttl_s):
+    if ttl_s:
+        for module in ("hosts", "service_records", "zones"):
+            monkeypatch.setattr(f"gossipd.core.dns.{module}.ANSWER_TTL_S", ttl_s)
+    zones = zones_of(provider("web1", "10.0.0.1"), provider("web2", "fd00::2"))
+    found = parse(over_udp(query(kind="ANY"), zones))
+    ttls = {(rrset.rdtype.name, rrset.ttl) for rrset in found.answer + found.additional}
+    assert ttls == {("A", ttl_s), ("AAAA", ttl_s), ("SRV", ttl_s)}
+    (soa,) = parse(over_udp(query("unknown.node.internal"), zones)).authority
+    assert (soa.ttl, soa[0].minimum) == (ttl_s, ttl_s)
+
+
 def test_each_instance_comes_first_about_equally_often():
     rng = Random(1)
     firsts = Counter(str(parse(respond(query(), THREE, rng, None)).answer[0][0]) for _ in range(300))
