@@ -15,9 +15,8 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 
 from gossipd.core.wire.codec import CLUSTER_MAX, NAME_MAX, pack, take_bytes, take_list, take_str, unpack_map
-from gossipd.core.wire.messages import ENCRYPT
 from gossipd.core.wire.reasons import BAD_FIELD, BAD_TYPE
-from gossipd.core.wire.secure import KEY_SIZES, NONCE_SIZE, OVERHEAD, KeyPair, Keyring, derive_key, open_once, seal_once
+from gossipd.core.wire.secure import KEY_SIZES, NONCE_SIZE, KeyPair, Keyring, derive_key, open_once, seal_once
 from gossipd.errors import WireError
 
 # The type bytes of the two messages, which are inside the encryption.
@@ -49,7 +48,7 @@ Entropy = Callable[[int], bytes]
 
 def secret_text(secret: bytes) -> str:
     """Return `secret` as it appears in an invitation line: in base 32, followed by two check characters."""
-    return _base32(secret, _SECRET_CHARS) + _base32(_sha256(secret)[:2], _CHECK_CHARS)
+    return _base32(secret, _SECRET_CHARS) + _base32(sha256(secret).digest()[:2], _CHECK_CHARS)
 
 
 def read_secret(text: str) -> bytes:
@@ -121,7 +120,7 @@ class Invitee:
         if error := take_str(response, b"Error"):
             return error
         key = derive_key(self._secret, self._pair.agree(take_bytes(response, b"Key")), _INFO + b"keys")
-        box = open_once(key, take_bytes(response, b"Box"), _sha256(self.request))
+        box = open_once(key, take_bytes(response, b"Box"), sha256(self.request).digest())
         fields = unpack_map(box, items_max=KEYS_MAX)
         keys = [item for item in take_list(fields, b"Keys") if isinstance(item, bytes) and len(item) in KEY_SIZES]
         if len(keys) != len(take_list(fields, b"Keys")):
@@ -163,7 +162,7 @@ class Inviter:
         content = {"Cluster": grant.cluster, "By": grant.inviter_name, "Keys": grant.keys}
         if grant.namesake:
             content["Namesake"] = grant.namesake
-        box = seal_once(key, pack(content), _sha256(request.frame))
+        box = seal_once(key, pack(content), sha256(request.frame).digest())
         return self._seal_reply({"Key": pair.public, "Box": box})
 
     def refuse(self, error: str) -> bytes:
@@ -175,11 +174,6 @@ class Inviter:
         return _seal(self._reply_keyring, RESPONSE, pack(fields), self._entropy)
 
 
-def _sha256(data: bytes) -> bytes:
-    """Return the SHA-256 hash of `data`."""
-    return sha256(data).digest()
-
-
 def _ring(secret: bytes, direction: bytes) -> Keyring:
     """Return a keyring with the key that `secret` yields for one direction: b"request" or b"reply"."""
     return Keyring([derive_key(secret, b"", _INFO + direction)])
@@ -187,9 +181,7 @@ def _ring(secret: bytes, direction: bytes) -> Keyring:
 
 def _seal(ring: Keyring, kind: int, message: bytes, entropy: Entropy) -> bytes:
     """Return an encrypted stream in memberlist's format that contains the type byte `kind` and `message`."""
-    plain = bytes([kind]) + message
-    header = bytes([ENCRYPT]) + (len(plain) + OVERHEAD).to_bytes(4, "big")
-    return header + ring.encrypt(plain, header, entropy(NONCE_SIZE))
+    return ring.encrypt_stream(bytes([kind]) + message, b"", entropy(NONCE_SIZE))
 
 
 def _open(ring: Keyring, kind: int, frame: bytes) -> bytes:

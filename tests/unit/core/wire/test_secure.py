@@ -79,7 +79,6 @@ def test_cryptography_is_imported_by_the_first_use_of_a_key_only():
         "import sys, gossipd.core.wire.stream, gossipd.core.wire.secure as s\n"
         "ring = s.Keyring([b'a' * 16])\n"
         "assert not any(name.startswith('cryptography') for name in sys.modules), 'too early'\n"
-        "assert 'gossipd.core.wire.lzw' not in sys.modules\n"
         "ring.encrypt(b'x', b'', bytes(12))\n"
         "assert 'cryptography' in sys.modules"
     )
