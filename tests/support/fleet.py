@@ -29,8 +29,7 @@ from random import Random
 from typing import Any
 
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN
-from gossipd.core.swim.causes import CAUSE_TEXT, Cause
-from gossipd.core.swim.state import describe_refusal
+from gossipd.core.swim.causes import CAUSE_TEXT, Cause, describe_refusal
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Dead
 from gossipd.daemon.log import member_events

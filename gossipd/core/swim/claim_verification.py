@@ -30,17 +30,13 @@ suspicion, it has the member pinged here, in case the refutation was missed.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
-from random import Random
 
 from gossipd.core.addresses import Address
 from gossipd.core.effects import Effect, Rejected
-from gossipd.core.swim.config import SwimConfig
-from gossipd.core.swim.pings import PingResult
-from gossipd.core.swim.prober import FetchOwnEntry, Prober
+from gossipd.core.swim.pings import PingResult, SinglePing, Step
+from gossipd.core.swim.prober import Prober
 from gossipd.core.swim.state import MemberStates, is_usable
-from gossipd.core.swim.suspicion import min_timeout_s
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT, Member, address_of, far_apart
 from gossipd.core.timers import TimerQueue, TokenBucket
 from gossipd.core.wire.messages import Alive, Dead, Suspect
@@ -64,9 +60,6 @@ DEATH_PINGS = 3
 VERIFY_SPREAD_S = 0.02
 """The longest random delay before a verifying push/pull, per member of the cluster. All members receive a claim at
 about the same time, and must not all connect at once."""
-
-PingsEnded = Callable[[float, list[Effect]], None]
-"""Called with (now, out) when a would-be member has been accepted or rejected."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,20 +88,18 @@ class _PendingLeave:
 class ClaimVerifier:
     """Receives all claims from peers, and passes them to `MemberStates` at once or after verifying them.
 
-    The entry that `fetch_own_entry` obtains must be delivered to `on_self_reported_alive`.
+    The entry that `prober.fetch_own_entry` obtains must be delivered to `on_self_reported_alive`.
     """
 
-    def __init__(
-        self, config: SwimConfig, states: MemberStates, prober: Prober, rng: Random, fetch_own_entry: FetchOwnEntry
-    ) -> None:
-        self._config = config
+    def __init__(self, states: MemberStates, prober: Prober) -> None:
+        self._config = states.config
         self._states = states
         self._prober = prober
-        self._rng = rng
-        self._fetch_own_entry = fetch_own_entry
+        self._rng = states.rng
+        self._pings = prober.pings
         # The newest alive message of each name and address that is being pinged.
         self._candidates: dict[tuple[str, Address], Alive] = {}
-        self._waiters: dict[tuple[str, Address], list[PingsEnded]] = {}  # The keys are among those of the candidates.
+        self._waiters: dict[tuple[str, Address], list[Step]] = {}  # The keys are among those of the candidates.
         # The would-be members that acknowledged no ping, by name: their address, and when that first happened.
         self.unanswered: dict[str, tuple[Address, float]] = {}
         self._pending_moves: set[str] = set()  # The names whose old address is being pinged.
@@ -128,7 +119,8 @@ class ClaimVerifier:
         while (timer := self._timers.pop_due(now)) is not None:
             match timer:
                 case FetchTimer(name):
-                    self._on_fetch_timer(name, now, out)
+                    if member := self._states.members.get(name):
+                        self._prober.fetch_own_entry(member.address, now, out)
                 case LeaveTimer(name):
                     self._on_leave_timer(name, now, out)
 
@@ -175,7 +167,7 @@ class ClaimVerifier:
         elif alive.incarnation > self._candidates[candidate].incarnation:
             self._candidates[candidate] = alive
 
-    def wait_for_pings(self, alive: Alive, done: PingsEnded) -> bool:
+    def wait_for_pings(self, alive: Alive, done: Step) -> bool:
         """Return True if the node of `alive` is being pinged as a would-be member, and then call `done` at the end."""
         if not self._candidates or not is_usable(alive):
             return False
@@ -213,9 +205,8 @@ class ClaimVerifier:
                     done(now, out)
 
         timeout_s = self._config.probe_timeout_s
-        self._prober.pings.send(
-            name, to, timeout_s, on_result, now, out, attempts=NEW_MEMBER_PINGS, retry_budget=self._retry_budget
-        )
+        ping = SinglePing(name, to, timeout_s, on_result, attempts=NEW_MEMBER_PINGS, retry_budget=self._retry_budget)
+        self._pings.send(ping, now, out)
 
     def _note_unanswered(self, name: str, address: Address, now: float) -> None:
         """Remember a would-be member that acknowledged no ping, in place of the oldest one if there are too many."""
@@ -266,21 +257,14 @@ class ClaimVerifier:
         if alive.node not in self._pending_moves:
             self._pending_moves.add(alive.node)
             timeout_s = self._config.probe_timeout_s / OLD_ADDRESS_PINGS
-            self._prober.pings.send(
-                alive.node, member.address, timeout_s, on_result, now, out, attempts=OLD_ADDRESS_PINGS
-            )
+            ping = SinglePing(alive.node, member.address, timeout_s, on_result, attempts=OLD_ADDRESS_PINGS)
+            self._pings.send(ping, now, out)
 
     def _schedule_fetch(self, member: Member, now: float) -> None:
         """Schedule a push/pull that fetches the member's entry about itself, unless one is already scheduled."""
         timer = FetchTimer(member.name)
         if timer not in self._timers:
             self._timers.set(timer, now + VERIFY_SPREAD_S * len(self._states.members) * self._rng.random())
-
-    def _on_fetch_timer(self, name: str, now: float, out: list[Effect]) -> None:
-        """Ask the member `name` for its entry about itself, if it is still in the table."""
-        member = self._states.members.get(name)
-        if member is not None:
-            self._fetch_own_entry(member.address, now, out)
 
     def on_self_reported_alive(self, alive: Alive, now: float, out: list[Effect]) -> None:
         """Apply a member's entry about itself, even if it has a new address or a far incarnation.
@@ -321,14 +305,14 @@ class ClaimVerifier:
                 return
             if result is PingResult.ACKED:
                 if suspicion.acked:
-                    self._fetch_own_entry(member.address, now, out)
+                    self._prober.fetch_own_entry(member.address, now, out)
                 self._states.spare(member, now)
             elif result is PingResult.TIMED_OUT and suspicion.in_last_chance and now < suspicion.spared_until:
                 self.ping_suspect(member, now, out)
 
         suspect = Suspect(member.incarnation, member.name, self._config.name)
         timeout_s = max(self._config.probe_interval_s, self._config.probe_timeout_s)
-        self._prober.pings.send(member.name, member.address, timeout_s, on_result, now, out, claim=suspect)
+        self._pings.send(SinglePing(member.name, member.address, timeout_s, on_result, claim=suspect), now, out)
 
     def on_dead(self, dead: Dead, source: Address | None, now: float, out: list[Effect]) -> None:
         """Apply a dead message, unless its incarnation is far from the known one.
@@ -343,7 +327,8 @@ class ClaimVerifier:
         if member is None or member is self._states.local or not member.is_up or dead.incarnation < member.incarnation:
             self._states.on_dead(dead, source, now, out)
         elif is_leave:
-            if not self._is_leave_pending(dead):
+            pending = self._pending_leaves.get(member.name)
+            if pending is None or pending.dead.incarnation < dead.incarnation:
                 self._pending_leaves[member.name] = _PendingLeave(dead, source)
                 self._forward_leave(member, dead, now, out)
         elif not self._config.verify_suspicions:
@@ -359,7 +344,7 @@ class ClaimVerifier:
         member = states.members.get(name)
         if member is None:
             return False
-        within_s = min_timeout_s(self._config.suspicion_mult, len(states.members), self._config.probe_interval_s)
+        within_s = states.min_suspicion_s()
         return member.state in (SUSPECT, DEAD) or states.probe_history.has_refuted_recently(name, now, within_s)
 
     def _verify_death(self, member: Member, dead: Dead, source: Address | None, now: float, out: list[Effect]) -> None:
@@ -384,24 +369,18 @@ class ClaimVerifier:
         elif pending is None:
             self._pending_deaths[member.name] = (dead, source)
             timeout_s = self._config.probe_timeout_s / DEATH_PINGS
-            self._prober.pings.send(
+            ping = SinglePing(
                 member.name,
                 member.address,
                 timeout_s,
                 on_result,
-                now,
-                out,
+                DEATH_PINGS,
+                dead,
                 refusable=True,
-                claim=dead,
-                attempts=DEATH_PINGS,
             )
+            self._pings.send(ping, now, out)
         elif dead.incarnation > pending[0].incarnation:
             self._pending_deaths[member.name] = (dead, source)
-
-    def _is_leave_pending(self, dead: Dead) -> bool:
-        """Return True if this leave message, or a later one of the same member, is already being verified."""
-        leave = self._pending_leaves.get(dead.node)
-        return leave is not None and leave.dead.incarnation >= dead.incarnation
 
     def _reject_if_far_off(self, claim: Suspect | Dead, now: float, out: list[Effect]) -> bool:
         """Return True if `claim` must be dropped because its incarnation is far from the known one.

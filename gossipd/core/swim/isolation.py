@@ -15,14 +15,13 @@ Those failures are *doubtful* until the members have had time to return, and tak
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import cycle, islice
 from math import inf
 
 from gossipd.core.effects import Effect
-from gossipd.core.swim.config import SwimConfig
-from gossipd.core.swim.pings import PingResult, Pings
+from gossipd.core.swim.pings import PingResult, Pings, SinglePing, Step
 from gossipd.core.swim.state import MemberStates
 from gossipd.core.swim.table import Member
 
@@ -52,11 +51,9 @@ class Isolation:
     `on_found` is called with (now, out) when a response ends a search.
     """
 
-    def __init__(
-        self, config: SwimConfig, states: MemberStates, pings: Pings, on_found: Callable[[float, list[Effect]], None]
-    ) -> None:
+    def __init__(self, states: MemberStates, pings: Pings, on_found: Step) -> None:
         self._on_found = on_found
-        self._config = config
+        self._config = states.config
         self._states = states
         self._pings = pings
         self.isolated = False
@@ -138,8 +135,8 @@ class Isolation:
             if result is PingResult.ACKED:
                 self.on_response(now, out)
 
-        local = self._states.local
-        members = self._states.members.pick(PINGS_PER_ROUND, lambda member: member.is_up and member is not local)
+        members = self._states.pick_up(PINGS_PER_ROUND)
         for member in islice(cycle(members), PINGS_PER_ROUND):
-            self._pings.send(member.name, member.address, self._config.probe_interval_s, on_result, now, out)
+            ping = SinglePing(member.name, member.address, self._config.probe_interval_s, on_result)
+            self._pings.send(ping, now, out)
         return bool(members)

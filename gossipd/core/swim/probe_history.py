@@ -60,8 +60,12 @@ class ProbeResult(Enum):
     """The probe failed, and has nothing to add to the diagnosis."""
 
 
-_SLOW = (ProbeResult.LATE, ProbeResult.STUCK)
-_CONCLUSIVE = {ProbeResult.KEY_MISMATCH: Cause.KEY_MISMATCH, ProbeResult.REFUSED: Cause.PORT_REFUSED}
+_CAUSES = {
+    ProbeResult.LATE: Cause.OVERLOADED,
+    ProbeResult.STUCK: Cause.OVERLOADED,
+    ProbeResult.KEY_MISMATCH: Cause.KEY_MISMATCH,
+    ProbeResult.REFUSED: Cause.PORT_REFUSED,
+}
 
 
 @dataclass(slots=True)
@@ -69,17 +73,6 @@ class RecentProbes:
     """The latest probe results of one member, oldest first."""
 
     results: deque[ProbeResult] = field(default_factory=lambda: deque(maxlen=HISTORY_LENGTH))
-
-    def cause_of_death(self) -> Cause | None:
-        """Return the cause to report for a member that is declared dead, or None if the last probe shows none.
-
-        All other nodes receive this cause, so it must hold for them too, which rules out the local firewall. Blocked
-        UDP is never reported either: the TCP ping would have succeeded.
-        """
-        last = self.results[-1]
-        if last in _SLOW:
-            return Cause.OVERLOADED
-        return _CONCLUSIVE.get(last)
 
 
 class ProbeHistory:
@@ -147,7 +140,7 @@ class ProbeHistory:
 
         A history that ends with a refused port is discarded, because the refutation shows that the member restarted.
         """
-        if name in self.recent and self.recent[name].results[-1] is ProbeResult.REFUSED:
+        if self._last_result(name) is ProbeResult.REFUSED:
             del self.recent[name]
         self._refuted_at[name] = now
         self._refuted_at.move_to_end(name)
@@ -160,13 +153,19 @@ class ProbeHistory:
 
     def refuses_only_udp(self, name: str) -> bool:
         """Return True if the last probe of the member `name` found it running behind a refused UDP port."""
-        return name in self.recent and self.recent[name].results[-1] is ProbeResult.UDP_REFUSED
+        return self._last_result(name) is ProbeResult.UDP_REFUSED
 
     def forget(self, name: str) -> None:
         """Discard the history of the member `name`, if there is one."""
         self.recent.pop(name, None)
 
     def cause_of_death(self, name: str) -> Cause | None:
-        """Return the cause of death that the last probe of the member `name` indicates, or None."""
-        recent = self.recent.get(name)
-        return None if recent is None else recent.cause_of_death()
+        """Return the cause of death that the last probe of the member `name` indicates, or None.
+
+        All other nodes receive this cause, so it must hold for them too, which rules out the local firewall. Blocked
+        UDP is never reported either: the TCP ping would have succeeded.
+        """
+        return _CAUSES.get(self._last_result(name))
+
+    def _last_result(self, name: str) -> ProbeResult:
+        return self.recent[name].results[-1] if name in self.recent else ProbeResult.ACKED

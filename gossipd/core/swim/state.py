@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import replace
 from itertools import islice
 from random import Random
 
@@ -30,13 +30,13 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import DEBUG, INFO, WARNING, Effect, Notice
 from gossipd.core.guard import Guard
 from gossipd.core.swim.broadcasts import BroadcastDone, BroadcastQueue, retransmit_limit
-from gossipd.core.swim.causes import CAUSE_TEXT, Cause, classify
+from gossipd.core.swim.causes import Cause, explain_death, explain_suspicion
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.delegate import Delegate
 from gossipd.core.swim.probe_history import ProbeHistory
 from gossipd.core.swim.protocol_versions import VERSION_BYTES, usable_versions
-from gossipd.core.swim.suspicion import Suspicion, new_suspicion
-from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT, Member, MemberTable, address_of
+from gossipd.core.swim.suspicion import Suspicion, min_timeout_s, new_suspicion
+from gossipd.core.swim.table import ALIVE, DEAD, IP_SIZES, LEFT, SUSPECT, Member, MemberTable, address_of
 from gossipd.core.timers import TimerQueue
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Alive, Dead, Suspect
@@ -53,18 +53,10 @@ RESTART_S = 6.0
 WITHOUT_EVIDENCE_S = 0.2
 """The extra delay before this node acts on an expired suspicion that only others hold, so that an accuser, which knows
 the cause, does it first."""
-WHY_MAX = 200
-"""The most characters in the text that says why a member was declared dead."""
 
+Claim = Alive | Suspect | Dead
 MemberCallback = Callable[[Member, float, list[Effect]], None]
 """Called with (member, now, out)."""
-
-
-@dataclass(frozen=True, slots=True)
-class SuspicionTimer:
-    """The timer that gives the suspect member `name` its last chance to refute, or declares it dead."""
-
-    name: str
 
 
 class QuietAlive(Alive):
@@ -79,6 +71,8 @@ class MemberStates:
     `on_suspected_by_other` is called when another node's message makes a member suspect. `on_last_chance` is called
     when a suspect member's last chance begins (suspicion.py). If the member acknowledges, `spare` must be called.
     `on_was_unreachable` is called with the time when this node learns that it may have missed messages.
+
+    The other parts of the layer take the settings and the random generator from here.
 
     The delegate is constructed after this object, so `start` binds it and creates the local member. Until then, using
     `delegate` or `local` raises an exception.
@@ -96,6 +90,7 @@ class MemberStates:
         on_was_unreachable: Callable[[float], None],
     ) -> None:
         self.config = config
+        self.rng = rng
         self.on_suspected_by_other = on_suspected_by_other
         self.on_last_chance = on_last_chance
         self.on_was_unreachable = on_was_unreachable
@@ -111,7 +106,8 @@ class MemberStates:
         # A driver whose socket is bound to all of the machine's addresses replaces this.
         self.listens_at: Callable[[Address], bool] = lambda address: address == self.local.address
         self.version = 0  # This increases with every change to the table.
-        self._timers: TimerQueue[SuspicionTimer] = TimerQueue()
+        # The timer under a suspect member's name gives it its last chance to refute, or declares it dead.
+        self._timers: TimerQueue[str] = TimerQueue()
         self._delegate: Delegate | None = None
 
     @property
@@ -167,13 +163,23 @@ class MemberStates:
         alive = Alive(final_incarnation, local.name, known.addr, known.port, local.meta, local.vsn, stopping=True)
         return alive, Dead(final_incarnation, local.name, local.name)
 
-    def broadcast_own(self, message: Alive | Dead, now: float) -> None:
-        """Broadcast a message about the local node without applying it."""
-        self._broadcast(self.local, encode(message), now, source=None)
-
     def change_health(self, delta: int) -> None:
         """Add `delta` to the health score, within its limits. Each point lengthens a probe by one probe interval."""
         self.health = min(max(0, self.health + delta), self.config.awareness_max - 1)
+
+    # The other members
+
+    def pick_alive(self, count: int) -> list[Member]:
+        """Return up to `count` random other members that are alive."""
+        return self.members.pick(count, lambda member: member.state == ALIVE and member is not self.local)
+
+    def pick_up(self, count: int) -> list[Member]:
+        """Return up to `count` random other members that are alive or suspect."""
+        return self.members.pick(count, lambda member: member.is_up and member is not self.local)
+
+    def min_suspicion_s(self) -> float:
+        """Return the shortest suspicion timeout at the cluster's current size."""
+        return min_timeout_s(self.config.suspicion_mult, len(self.members), self.config.probe_interval_s)
 
     def any_other_up(self) -> bool:
         """Return True if any other member is alive or suspect."""
@@ -254,13 +260,12 @@ class MemberStates:
         done: BroadcastDone | None = None,
     ) -> None:
         """Update `member` from an accepted alive message, broadcast it, and tell the delegate of a join or update."""
-        eager = source is not None or member is self.local
         was_gone = member.state >= DEAD
         if alive.stopping and was_gone:
             # The announcement of a stop does not bring a departed member back.
             member.incarnation = alive.incarnation
             member.back_by = now + RESTART_S
-            self._broadcast(member, encode(alive), now, source, eager, done)
+            self.broadcast(member, alive, now, source, done)
             return
         self._end_suspicion(member)
         changed = member.meta != alive.meta or not member.is_at(alive.addr, alive.port)
@@ -281,7 +286,7 @@ class MemberStates:
         if isinstance(alive, QuietAlive):
             self.version += 1
         else:
-            self._broadcast(member, encode(alive), now, source, eager, done)
+            self.broadcast(member, alive, now, source, done)
         if was_gone:
             self.delegate.on_join(member, now, out)
         elif changed:
@@ -310,7 +315,7 @@ class MemberStates:
             confirmed = suspicion.confirm(suspect.source)
             if self._note_refused_port(suspicion, suspect, source, now) or confirmed:
                 self._set_suspicion_timer(member, suspicion)
-                self._broadcast(member, _encode_suspect(suspect), now, source)
+                self.broadcast(member, suspect, now, source)
         elif member.state >= DEAD:
             pass
         elif member is self.local:
@@ -330,7 +335,7 @@ class MemberStates:
         self._note_refused_port(suspicion, suspect, source, now)
         self.suspicions[member.name] = suspicion
         self._set_suspicion_timer(member, suspicion)
-        self._broadcast(member, _encode_suspect(suspect), now, source)
+        self.broadcast(member, suspect, now, source)
         if suspect.source != self.config.name:
             self.on_suspected_by_other(member, now, out)
 
@@ -382,7 +387,7 @@ class MemberStates:
             deadline += WITHOUT_EVIDENCE_S
         elif self._owes_last_chance(suspicion):
             deadline -= self.config.probe_timeout_s
-        self._timers.set(SuspicionTimer(member.name), deadline)
+        self._timers.set(member.name, deadline)
         self.version += 1
 
     def _owes_last_chance(self, suspicion: Suspicion) -> bool:
@@ -429,7 +434,7 @@ class MemberStates:
         suspicion = self.suspicions.pop(member.name, None)
         if suspicion is None:
             return
-        self._timers.cancel(SuspicionTimer(member.name))
+        self._timers.cancel(member.name)
         # A single accuser may be at fault itself.
         is_confirmed = len(suspicion.accusers) > 1 or bool(suspicion.refused_by)
         if is_confirmed and not member.announced_stop:
@@ -441,9 +446,9 @@ class MemberStates:
 
     def advance(self, now: float, out: list[Effect]) -> None:
         """Give each suspect member whose timer is due its last chance, or declare it dead."""
-        while (timer := self._timers.pop_due(now)) is not None:
-            member = self.members.get(timer.name)
-            suspicion = self.suspicions.get(timer.name)
+        while (name := self._timers.pop_due(now)) is not None:
+            member = self.members.get(name)
+            suspicion = self.suspicions.get(name)
             if member is None or suspicion is None or member.state != SUSPECT:
                 continue
             if self._owes_last_chance(suspicion):
@@ -458,7 +463,7 @@ class MemberStates:
         suspicion = self.suspicions[member.name]
         # End the suspicion first: if the rest raises, the next failed probe can then start a new one.
         self._end_suspicion(member)
-        _, why = self._explain_suspicion(member, suspicion, now)
+        _, why = explain_suspicion(suspicion, self._observed_cause(member), now)
         self._apply_dead(member, Dead(member.incarnation, member.name, self.config.name, why=why), now, out)
 
     # Dead messages (memberlist state.go deadNode)
@@ -487,12 +492,12 @@ class MemberStates:
         done: BroadcastDone | None = None,
     ) -> None:
         """Mark `member` as dead or left, broadcast the accepted message unchanged, and tell the delegate."""
-        cause, why = self._explain_death(member, dead, now)
+        cause, why = explain_death(dead.why, self.suspicions.get(member.name), self._observed_cause(member), now)
         if member.state == SUSPECT:
             self.delegate.on_unrefuted(member, member.changed)
         self.probe_history.forget(member.name)
         self._end_suspicion(member)
-        self._broadcast(member, encode(dead), now, source, done=done)
+        self.broadcast(member, dead, now, source, done)
         member.incarnation = dead.incarnation
         if dead.source == dead.node:
             member.set_state(LEFT, now, "left")
@@ -500,31 +505,6 @@ class MemberStates:
             declared = f"{DECLARED_DEAD} by {dead.source}"
             member.set_state(DEAD, now, f"{declared}: {why}" if why else declared, cause)
         self.delegate.on_leave(member, now, out)
-
-    def _explain_death(self, member: Member, dead: Dead, now: float) -> tuple[Cause, str]:
-        """Return the cause of a member's death and a description, which may be "".
-
-        This node's own evidence is used if the message gives no reason, as with Serf's agents, or only "no response".
-        """
-        suspicion = self.suspicions.get(member.name)
-        if not dead.why and suspicion is not None:
-            return self._explain_suspicion(member, suspicion, now)
-        reported = classify(dead.why)
-        observed = self._observed_cause(member)
-        if reported is Cause.NO_RESPONSE and observed is not None:
-            return observed, _join_evidence(CAUSE_TEXT[observed], dead.why)
-        return reported, dead.why
-
-    def _explain_suspicion(self, member: Member, suspicion: Suspicion, now: float) -> tuple[Cause, str]:
-        """Return the cause of death that this node's evidence shows, and the text for `Dead.why`."""
-        if suspicion.refused_by:
-            return Cause.PORT_REFUSED, _join_evidence(describe_refusal(suspicion.refused_by))
-        accusers = ", ".join(suspicion.accusers)
-        silence = f"{CAUSE_TEXT[Cause.NO_RESPONSE]} for {now - suspicion.started:.1f} s, suspected by {accusers}"
-        observed = self._observed_cause(member)
-        if observed is None:
-            return Cause.NO_RESPONSE, _join_evidence(silence, suspicion.helper_report)
-        return observed, _join_evidence(CAUSE_TEXT[observed], silence, suspicion.helper_report)
 
     def _observed_cause(self, member: Member) -> Cause | None:
         """Return the cause of death that this node's probes or the member's announced stop indicate, or None."""
@@ -536,38 +516,30 @@ class MemberStates:
 
     # Refuting and broadcasting
 
-    def _refute(self, claim: Alive | Suspect | Dead, now: float, out: list[Effect]) -> None:
+    def _refute(self, claim: Claim, now: float, out: list[Effect]) -> None:
         """Refute a claim about the local node by broadcasting an alive message with a higher incarnation.
 
-        This also worsens the health score by one point, and logs the claim.
+        This also worsens the health score by one point, and logs the claim: as a warning if it shows that another node
+        failed to reach this one. This node's own leave message only shows that it had left earlier.
         """
         self.incarnation = _next_incarnation(max(self.incarnation, claim.incarnation))
         self.local.incarnation = self.incarnation
         self.change_health(+1)
-        out.append(self._refutation_notice(claim))
-        if not isinstance(claim, Alive):
-            if claim.source != self.local.name:  # Its own leave message does not show that it was unreachable.
+        if isinstance(claim, Alive):
+            description = "alive"
+            was_unreachable = False
+        else:
+            description = f"{'suspect' if isinstance(claim, Suspect) else 'dead'} from {claim.source}"
+            was_unreachable = isinstance(claim, Suspect) or claim.source != self.local.name
+            if claim.source != self.local.name:
                 self.refuted_at = now
             self.on_was_unreachable(now)
-        self._broadcast(self.local, encode(self.own_alive()), now, source=None)
-
-    def _refutation_notice(self, claim: Alive | Suspect | Dead) -> Notice:
-        """Return the log line for a refuted claim. It is a warning if another node failed to reach this one."""
-        match claim:
-            case Alive():
-                description = "alive"
-                was_unreachable = False
-            case Suspect():
-                description = f"suspect from {claim.source}"
-                was_unreachable = True
-            case Dead():
-                description = f"dead from {claim.source}"
-                # This node's own leave message only shows that it had left earlier.
-                was_unreachable = claim.source != self.local.name
         text = f"refuting claim={description!r} incarnation={self.incarnation}"
         if was_unreachable:
-            return Notice(WARNING, f"another node could not reach this one, {text}")
-        return Notice(DEBUG, text)
+            out.append(Notice(WARNING, f"another node could not reach this one, {text}"))
+        else:
+            out.append(Notice(DEBUG, text))
+        self.broadcast(self.local, self.own_alive(), now)
 
     def own_alive(self, meta: bytes | None = None) -> Alive:
         """Return an alive message for the local node, with `meta` in place of its metadata if that is given."""
@@ -576,24 +548,20 @@ class MemberStates:
             meta = local.meta
         return Alive(self.incarnation, local.name, local.addr, local.port, meta, local.vsn)
 
-    def _broadcast(
-        self,
-        member: Member,
-        message: bytes,
-        now: float,
-        source: Address | None,
-        eager: bool = True,
-        done: BroadcastDone | None = None,
+    def broadcast(
+        self, member: Member, claim: Claim, now: float, source: Address | None = None, done: BroadcastDone | None = None
     ) -> None:
         """Queue an update about `member` in place of any earlier one, and increase the table's version.
 
         `source` gets no copy. The member itself may get one, so that it can refute the update.
         """
+        if isinstance(claim, Suspect) and sum(map(len, claim.refused)) > WITNESS_NAMES_MAX:
+            claim = replace(claim, refused=())
         self.version += 1
+        urgent = member is self.local
+        eager = urgent or source is not None or not isinstance(claim, Alive)  # `on_alive` explains the exception.
         reached = [source] if source else []
-        self.queue.add(
-            message, now, member.name, reached=reached, on_done=done, eager=eager, urgent=member is self.local
-        )
+        self.queue.add(encode(claim), now, member.name, reached=reached, on_done=done, eager=eager, urgent=urgent)
 
     def _retransmit_limit(self) -> int:
         """Return how many times each update is sent at the cluster's current size."""
@@ -602,18 +570,7 @@ class MemberStates:
 
 def is_usable(alive: Alive) -> bool:
     """Return True if `alive` has a name, a valid address and compatible versions, so it may be kept and forwarded."""
-    return bool(alive.node) and len(alive.addr) in (4, 16) and usable_versions(alive.vsn)
-
-
-def describe_refusal(witnesses: tuple[str, ...]) -> str:
-    """Return the reason text for a member whose port the nodes `witnesses` saw refused."""
-    return f"{CAUSE_TEXT[Cause.PORT_REFUSED]}, seen by {', '.join(witnesses)}"
-
-
-def _join_evidence(*parts: str) -> str:
-    """Join the non-empty `parts` with semicolons. A result beyond `WHY_MAX` characters is cut after a word."""
-    text = "; ".join(part for part in parts if part)
-    return text if len(text) <= WHY_MAX else f"{text[: WHY_MAX - 3].rpartition(' ')[0]} ..."
+    return bool(alive.node) and len(alive.addr) in IP_SIZES and usable_versions(alive.vsn)
 
 
 def _next_incarnation(incarnation: int) -> int:
@@ -622,10 +579,3 @@ def _next_incarnation(incarnation: int) -> int:
     It wraps to 1 after `INCARNATION_MAX`. Peers accept such a jump only from the node itself (claim_verification.py).
     """
     return incarnation + 1 if incarnation < INCARNATION_MAX else 1
-
-
-def _encode_suspect(suspect: Suspect) -> bytes:
-    """Encode a suspect message, leaving out the witnesses if their names might not fit into a packet."""
-    if sum(map(len, suspect.refused)) > WITNESS_NAMES_MAX:
-        suspect = Suspect(suspect.incarnation, suspect.node, suspect.source)
-    return encode(suspect)

@@ -5,14 +5,17 @@ from __future__ import annotations
 import math
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 from enum import IntEnum, StrEnum
 from functools import lru_cache
 from random import Random
 
 from gossipd.core.addresses import Address, plain_ip, unpack_ip
 from gossipd.core.swim.causes import Cause
-from gossipd.model.stops import NO_STOP, StopKind
+from gossipd.model.stops import NO_STOP, Stop, StopKind
 
+IP_SIZES = (4, 16)
+"""The lengths of a packed IPv4 and IPv6 address."""
 ADDRESS_CACHE = 16384
 """The number of results that `address_of` caches."""
 INCARNATION_LEAP = 1000
@@ -56,6 +59,7 @@ def far_apart(incarnation: int, other: int) -> bool:
     return abs(incarnation - other) > INCARNATION_LEAP
 
 
+@dataclass(slots=True, eq=False)
 class Member:
     """The record of one node, shared by the membership layer and the Serf layer.
 
@@ -68,58 +72,35 @@ class Member:
     because a simulation may hold a million records.
     """
 
-    __slots__ = (
-        "name",
-        "addr",
-        "port",
-        "meta",
-        "vsn",
-        "address",
-        "incarnation",
-        "state",
-        "changed",
-        "reason",
-        "cause",
-        "back_by",
-        "table",
-        "place",
-        "round",
-        "status",
-        "ltime",
-        "last_stop",
-        "since",
-        "returned",
-        "last_event",
-        "shown",
-        "rtt_s",
-    )
+    name: str
+    addr: bytes
+    port: int
+    meta: bytes  # The encoded tags (serf/tags.py).
+    vsn: bytes  # The protocol versions: memberlist's minimum, maximum and current, then Serf's.
+    changed: float  # The time of the last change of `state`.
+    address: Address = field(init=False)
+    incarnation: int = 0
+    state: MemberState = DEAD  # A record counts as dead until its first alive message is applied.
+    reason: str = ""  # The reason for the current state, as text for display.
+    cause: Cause | None = None  # The cause of the failure, if the member was declared dead.
+    back_by: float = -math.inf  # If the member announced a stop, the time by which it should have restarted.
+    table: MemberTable | None = None  # The table that holds this record.
+    place: int = 0  # The index in `table.up`.
+    round: int = 0  # The latest round of probes that includes this member.
 
-    def __init__(self, name: str, addr: bytes, port: int, meta: bytes, vsn: bytes, now: float) -> None:
-        self.name = name
-        self.addr = addr
-        self.port = port
-        self.meta = meta  # The encoded tags (serf/tags.py).
-        self.vsn = vsn  # The protocol versions: memberlist's minimum, maximum and current, then Serf's.
-        self.address: Address = address_of(addr, port)
-        self.incarnation = 0
-        self.state = DEAD  # A record counts as dead until its first alive message is applied.
-        self.changed = now  # The time of the last change of `state`.
-        self.reason = ""  # The reason for the current state, as text for display.
-        self.cause: Cause | None = None  # The cause of the failure, if the member was declared dead.
-        self.back_by = -math.inf  # If the member announced a stop, the time by which it should have restarted.
-        self.table: MemberTable | None = None  # The table that holds this record.
-        self.place = 0  # The index in `table.up`.
-        self.round = 0  # The latest round of probes that includes this member.
+    # The remaining attributes belong to the Serf layer.
+    status: Status = Status.NONE
+    ltime: int = 0  # The Lamport time of the last intent that was applied.
+    last_stop: Stop = NO_STOP  # It means nothing unless the member is leaving or has left.
+    since: float = field(init=False)  # The time of the last change of `status`.
+    returned: float = -math.inf  # The time at which the member last came back after leaving or failing.
+    last_event: str = ""  # The kind of the last event that was delivered about this member.
+    shown: tuple[Status, Address, bytes] | None = None  # The status, address and metadata in that event.
+    rtt_s: float | None = None  # The median of the latest round-trip times.
 
-        # The remaining attributes belong to the Serf layer.
-        self.status = Status.NONE
-        self.ltime = 0  # The Lamport time of the last intent that was applied.
-        self.last_stop = NO_STOP  # It means nothing unless the member is leaving or has left.
-        self.since = now  # The time of the last change of `status`.
-        self.returned = -math.inf  # The time at which the member last came back after leaving or failing.
-        self.last_event = ""  # The kind of the last event that was delivered about this member.
-        self.shown: tuple[Status, Address, bytes] | None = None  # The status, address and metadata in that event.
-        self.rtt_s: float | None = None  # The median of the latest round-trip times.
+    def __post_init__(self) -> None:
+        self.address = address_of(self.addr, self.port)
+        self.since = self.changed
 
     def move(self, addr: bytes, port: int) -> None:
         """Change the member's address, and update the table's index of addresses."""

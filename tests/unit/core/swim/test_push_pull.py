@@ -12,7 +12,7 @@ from gossipd.core.effects import OpenExchange, Rejected
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim import push_pull
 from gossipd.core.swim.config import VERSIONS
-from gossipd.core.swim.push_pull import JOINS_AT_ONCE, MERGE_SLICE, periodic_interval_s, random_partner
+from gossipd.core.swim.push_pull import JOINS_AT_ONCE, MERGE_SLICE, periodic_interval_s
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT
 from gossipd.core.wire.messages import Ack, Err, Message, Ping, PushPull, PushPullEntry
 from gossipd.core.wire.reasons import OTHER_CLUSTER, TRUNCATED
@@ -305,7 +305,7 @@ def test_the_interval_grows_by_one_step_whenever_a_cluster_of_more_than_32_doubl
 def test_the_partner_is_neither_this_node_nor_a_suspect() -> None:
     bench = SyncBench("bea")
     bench.member("bea").set_state(SUSPECT, 0.0, "")
-    assert random_partner(bench.states) is None
+    assert bench.states.pick_alive(1) == []
 
 
 @pytest.mark.parametrize("join", [False, True])

@@ -9,8 +9,9 @@ from random import Random
 import pytest
 
 from gossipd.core.effects import DEBUG, INFO, WARNING, Notice
+from gossipd.core.swim.causes import WHY_MAX
 from gossipd.core.swim.memberlist import STOP_COPIES, Memberlist
-from gossipd.core.swim.state import INCARNATION_MAX, RESTART_S, WHY_MAX, WITNESS_NAMES_MAX, WITNESSES_MAX, QuietAlive
+from gossipd.core.swim.state import INCARNATION_MAX, RESTART_S, WITNESS_NAMES_MAX, WITNESSES_MAX, QuietAlive
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, NAMES_AT_ADDRESS_MAX, SUSPECT
 from gossipd.core.wire.messages import Alive, Dead, Ping, Suspect
 from tests.support.swim import NON_MEMBER, Bench, alive
