@@ -55,9 +55,9 @@ class _Group:
 
     __slots__ = ("captures", "outer_flags", "branch_start", "parts", "branches")
 
-    def __init__(self, start: int, captures: bool, outer_flags: tuple[bool, bool, bool]) -> None:
+    def __init__(self, start: int, captures: bool, outer_flags: frozenset[str]) -> None:
         self.captures = captures
-        self.outer_flags = outer_flags  # the flags i, m and s to restore at the end of the group
+        self.outer_flags = outer_flags  # the flags to restore at the end of the group
         self.branch_start = start  # the index of the first instruction of the current alternative
         self.parts: list[Part] = []  # the parts of the current alternative
         self.branches: list[Part] = []  # the earlier alternatives
@@ -90,24 +90,16 @@ _POSIX = {
     "xdigit": "0-9A-Fa-f",
 }
 _COUNTS = re.compile(r"\{(0|[1-9][0-9]*)(?:(,)(0|[1-9][0-9]*)?)?\}")
+IGNORE_CASE, MULTILINE, DOT_ALL = "i", "m", "s"
 # The flag U swaps greedy and lazy repetition, which does not affect whether a text matches.
 _FLAGS = re.compile(r"([imsU]*)(?:-([imsU]+))?([:)])")
+_OCTAL = re.compile(r"[0-7]{2,3}|0")  # Any other single digit would be a backreference.
 _ESCAPES = {"a": "\a", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 
 
 def _ascii_class(text: str) -> Predicate:
     """Return a predicate for the characters and ranges in `text`, which is a value of _PERL or _POSIX."""
     return re.compile(f"[{text}]").match
-
-
-def _not(inner: Predicate) -> Predicate:
-    """Return the negation of the predicate `inner`."""
-    return lambda c: not inner(c)
-
-
-def _ignoring_case(inner: Predicate) -> Predicate:
-    """Return a predicate that accepts a character if `inner` accepts any of its case forms."""
-    return lambda c: any(map(inner, case_forms(c)))
 
 
 class Parser:
@@ -130,10 +122,7 @@ class Parser:
         self._spend = spend
         self._size_max = size_max
         self._position = 0
-        # The flags i, m and s that are in effect at the current position.
-        self._ignore_case = False
-        self._multiline = False
-        self._dot_all = False
+        self._flags: frozenset[str] = frozenset()  # those in effect at the current position
         self._program: list[Instruction] = []
         self._groups: list[_Group] = []
 
@@ -236,17 +225,11 @@ class Parser:
         flags_to_set, flags_to_clear, terminator = match.groups(default="")
         if terminator == ":":
             self._begin_group(captures=False)
-        for flags, enabled in ((flags_to_set, True), (flags_to_clear, False)):
-            if "i" in flags:
-                self._ignore_case = enabled
-            if "m" in flags:
-                self._multiline = enabled
-            if "s" in flags:
-                self._dot_all = enabled
+        self._flags = self._flags.union(flags_to_set).difference(flags_to_clear)
 
     def _begin_group(self, captures: bool) -> None:
         """Open a group at the end of the program, and save the current flags for `_end_group`."""
-        self._groups.append(_Group(len(self._program), captures, (self._ignore_case, self._multiline, self._dot_all)))
+        self._groups.append(_Group(len(self._program), captures, self._flags))
 
     def _next_branch(self) -> None:
         """Finish the current alternative at a `|`, and start the next one."""
@@ -262,7 +245,7 @@ class Parser:
         """Close the innermost group, point the jumps of its alternatives at its end, and return its summary."""
         group = self._groups.pop()
         program = self._program
-        self._ignore_case, self._multiline, self._dot_all = group.outer_flags
+        self._flags = group.outer_flags
         branches = [*group.branches, _combine(group.branch_start, group.parts)]
         for branch in branches[1:]:
             jump = branch.start - 1
@@ -354,16 +337,16 @@ class Parser:
         if c == "\\":
             return self._parse_escape()
         if c == "^":
-            return ASSERT, BEGIN_LINE if self._multiline else BEGIN_TEXT, None
+            return ASSERT, BEGIN_LINE if MULTILINE in self._flags else BEGIN_TEXT, None
         if c == "$":
-            return ASSERT, END_LINE if self._multiline else END_TEXT, None
+            return ASSERT, END_LINE if MULTILINE in self._flags else END_TEXT, None
         if c == ".":
-            return CHAR, (lambda _: True) if self._dot_all else (lambda c: c != "\n"), 0
+            return CHAR, (lambda _: True) if DOT_ALL in self._flags else (lambda c: c != "\n"), 0
         return self._literal(c)
 
     def _literal(self, c: str) -> Instruction:
         """Return the instruction that matches the character `c`, in any case if the flag i is set."""
-        return CHAR, self._apply_case_flag(lambda other: other == c), self._test_cost(1)
+        return CHAR, self._class_of(lambda other: other == c), self._test_cost(1)
 
     def _parse_escape(self) -> Instruction:
         """Parse what follows a backslash outside brackets, and return its instruction."""
@@ -383,8 +366,7 @@ class Parser:
         c = self._pattern[self._position : self._position + 1]
         if c and c in "dswDSW":
             self._position += 1
-            spans = _ascii_class(_PERL[c.lower()])
-            return self._apply_case_flag(spans) if c.islower() else _not(self._apply_case_flag(spans))
+            return self._class_of(_ascii_class(_PERL[c.lower()]), negated=c.isupper())
         if c and c in "pP":
             self._position += 1
             return self._parse_unicode_class(negated=c == "P")
@@ -399,12 +381,12 @@ class Parser:
         members = unicode_class(name)
         if members is None:
             raise RegexError(f"unknown character class {name!r}")
-        predicate = self._apply_case_flag(members)
-        return _not(predicate) if negated else predicate
+        return self._class_of(members, negated)
 
-    def _apply_case_flag(self, predicate: Predicate) -> Predicate:
-        """Return `predicate`, made case-insensitive if the flag i is set."""
-        return _ignoring_case(predicate) if self._ignore_case else predicate
+    def _class_of(self, members: Predicate, negated: bool = False) -> Predicate:
+        """Return a predicate for `members`, in all their case forms if the flag i is set, or for all other ones."""
+        accepts = (lambda c: any(map(members, case_forms(c)))) if IGNORE_CASE in self._flags else members
+        return (lambda c: not accepts(c)) if negated else accepts
 
     def _parse_escaped_char(self) -> str:
         """Parse an escape sequence after its backslash, and return the single character that it stands for."""
@@ -414,11 +396,9 @@ class Parser:
         if c == "x":
             digits = self._read_until("}", "\\x{") if self._accept("{") else self._next_char() + self._next_char()
             return _code_point(digits, 16)
-        if c == "0" or (c in "1234567" and self._pattern[self._position : self._position + 1] in tuple("01234567")):
-            digits = c
-            while len(digits) < 3 and self._pattern[self._position : self._position + 1] in tuple("01234567"):
-                digits += self._next_char()
-            return _code_point(digits, 8)
+        if octal := _OCTAL.match(self._pattern, self._position - 1):
+            self._position = octal.end()
+            return _code_point(octal[0], 8)
         if c.isascii() and not c.isalnum():
             return c
         raise RegexError(f"invalid escape sequence: backslash and {c!r}")
@@ -428,9 +408,8 @@ class Parser:
         negated = self._accept("^")
         ranges: list[tuple[str, str]] = []
         classes: list[Predicate] = []
-        first = True  # a ] in the first position is a literal
-        while first or not self._peek("]"):
-            first = False
+        start = self._position
+        while self._position == start or not self._accept("]"):  # a ] in the first position is a literal
             if self._peek("[:") and self._pattern.find(":]", self._position + 2) >= 0:
                 self._position += 2
                 classes.append(self._parse_posix_class())
@@ -444,14 +423,13 @@ class Parser:
             else:
                 low = self._next_char()
             ranges.append((low, self._parse_range_end(low)))
-        self._accept("]")
-        classes.append(self._apply_case_flag(lambda c: any(low <= c <= high for low, high in ranges)))
+        classes.append(self._class_of(lambda c: any(low <= c <= high for low, high in ranges)))
         cost = self._test_cost(len(classes) + len(ranges))
         return CHAR, lambda c: any(accepts(c) for accepts in classes) != negated, cost
 
     def _test_cost(self, predicates: int) -> int:
         """Return the steps that it costs to test one character against this many predicates."""
-        return predicates * (FOLD_WORK if self._ignore_case else 1)
+        return predicates * (FOLD_WORK if IGNORE_CASE in self._flags else 1)
 
     def _parse_range_end(self, low: str) -> str:
         """Parse the rest of a range that starts at `low`, and return its last character, or `low` if none follows."""
@@ -469,8 +447,7 @@ class Parser:
         negated = name.startswith("^")
         if name.lstrip("^") not in _POSIX or name.startswith("^^"):
             raise RegexError(f"invalid character class range: unknown class {name!r}")
-        predicate = self._apply_case_flag(_ascii_class(_POSIX[name.lstrip("^")]))
-        return _not(predicate) if negated else predicate
+        return self._class_of(_ascii_class(_POSIX[name.lstrip("^")]), negated)
 
 
 def _combine(start: int, parts: list[Part]) -> Part:
