@@ -43,16 +43,16 @@ def zones_of(
     addresses_max: int = 0,
     catalog: Catalog[Member] | None = None,
 ) -> Zones:
-    return Zones(
+    zones = Zones(
         domain,
         members,
         catalog or Catalog(members, services_of),
         own_name=own_name,
         addresses_max=addresses_max,
-        is_uncertain=uncertain,
-        awaited_services=awaited,
         indexing=nullcontext,
     )
+    zones.set_doubts(uncertain, awaited)
+    return zones
 
 
 def query(name: str = WEB, kind: str = "A", **options: Any) -> bytes:

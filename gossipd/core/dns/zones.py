@@ -87,11 +87,9 @@ class Zones:
         *,
         own_name: str,
         addresses_max: int,
-        is_uncertain: bool,
-        awaited_services: Iterable[str],
         indexing: Callable[[], AbstractContextManager[None]],
     ) -> None:
-        """`members` are those that the catalog has now.
+        """`members` are those that the catalog has now. The zones are uncertain until `set_doubts` says otherwise.
 
         Work that may grow with the member list runs inside `indexing()`, so that the caller can measure it.
         """
@@ -108,7 +106,7 @@ class Zones:
         # These have only announced services and tags, so that clients cannot fill them.
         self._records: dict[_Group, ServiceRecords] = {}
         self._entries: dict[_Group, Entry | None] = {}
-        self.set_doubts(is_uncertain, awaited_services)
+        self.set_doubts(is_uncertain=True, awaited_services=())
         for member in members:
             self._follow(member.name, ())
         catalog.listeners.append(self._follow)

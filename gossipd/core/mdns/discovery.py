@@ -39,6 +39,11 @@ QUERY_PAUSE_ALONE_S = 60.0
 """The longest pause while there are no other members, or some have failed. This is Serf's interval."""
 QUERY_PAUSE_COMPLETE_S = 300.0
 """The longest pause while all members are alive."""
+MEMBER_PAUSE_ALONE_S = 1.0
+MEMBER_PAUSE_COMPLETE_S = 2.0
+"""The two limits are at least this long for each live member, because every member responds to every query."""
+DOUBLINGS_MAX = 20  # By then the pause exceeds every limit. Without a bound, the number would overflow.
+QUERY_JITTER = (0.9, 1.1)  # The range of a random factor for each pause.
 SHARED_QUERY_PAUSE_S = 2.0
 """After any node's query from port 5353, periodic ones from that port pause this long for each live member. All nodes
 receive the responses (RFC 6762 §7.3), so their rate would otherwise grow with the cluster."""
@@ -229,14 +234,13 @@ class Discovery:
         alive, failed = self._count_members()
         self._send_query(now, out, shared_pause_s=SHARED_QUERY_PAUSE_S * alive)
         out.append(PeersFound(self.peers.addresses(now)))  # some records may have expired
-        # Every member responds to every query, so large clusters query less often.
         if alive and not failed:
-            longest_pause = max(QUERY_PAUSE_COMPLETE_S, 2.0 * alive)
+            longest_pause = max(QUERY_PAUSE_COMPLETE_S, MEMBER_PAUSE_COMPLETE_S * alive)
         else:
-            longest_pause = max(QUERY_PAUSE_ALONE_S, 1.0 * alive)
-        pause = min(longest_pause, QUERY_PAUSE_S * 2 ** min(self._queries_sent, 20))
+            longest_pause = max(QUERY_PAUSE_ALONE_S, MEMBER_PAUSE_ALONE_S * alive)
+        pause = min(longest_pause, QUERY_PAUSE_S * 2 ** min(self._queries_sent, DOUBLINGS_MAX))
         self._queries_sent += 1
-        self._timers.set(_Timer.QUERY, now + pause * self._rng.uniform(0.9, 1.1))
+        self._timers.set(_Timer.QUERY, now + pause * self._rng.uniform(*QUERY_JITTER))
 
     def _send_query(self, now: float, out: list[Action], shared_pause_s: float) -> None:
         """Query for the cluster's service on every link, also from port 5353 if no node has for `shared_pause_s`."""

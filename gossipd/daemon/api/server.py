@@ -40,6 +40,7 @@ IDLE_S = 30.0
 RESPONSE_S = 30.0
 LINGER_S = 1.0  # After the last response, input is discarded for this long. Closing would reset the connection.
 CLOSE_GRACE_S = 0.5  # When the daemon stops, the last responses have this long.
+CLOSE_POLL_S = 0.01
 SENDERS_MAX = 16
 
 log = logging.getLogger("gossipd.api")
@@ -71,7 +72,7 @@ class ApiServer:
             scope.cancel()
         with trio.move_on_after(CLOSE_GRACE_S):
             while self._connections:
-                await trio.sleep(CLOSE_GRACE_S / 50)
+                await trio.sleep(CLOSE_POLL_S)
         if self._file:
             await self._file.flush()
 

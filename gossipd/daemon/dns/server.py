@@ -39,21 +39,11 @@ log = logging.getLogger("gossipd.dns")
 class NameServer:
     """Serves the zones on a UDP socket and a TCP listener."""
 
-    def __init__(
-        self,
-        engine: Engine,
-        zones: CurrentZones,
-        udp: UdpPort,
-        tcp: TcpListener,
-        tasks: Tasks,
-        listening: trio.CancelScope,
-    ) -> None:
-        """`tasks` serves the connections, and `listening` cancels the loops that read the two sockets."""
+    def __init__(self, engine: Engine, zones: CurrentZones, udp: UdpPort, listening: trio.CancelScope) -> None:
+        """`listening` cancels the loops that read the two sockets."""
         self._engine = engine
         self._zones = zones
         self._udp = udp
-        self._tcp = tcp
-        self._tasks = tasks
         self._listening = listening
         self._rng = Random()
         self._udp_bytes_max = LOOPBACK_BYTES_MAX if is_loopback(udp.address[0]) else NETWORK_BYTES_MAX
@@ -119,10 +109,10 @@ class NameServer:
 
     # TCP
 
-    async def accept_connections(self) -> None:
+    async def accept_connections(self, listener: TcpListener, tasks: Tasks) -> None:
         """Accept connections until cancelled, and serve each in its own task."""
         while True:
-            stream, _ = await accept_stream(self._engine, self._tcp, "DNS clients")
+            stream, _ = await accept_stream(self._engine, listener, "DNS clients")
             if len(self._connections) >= CONNECTIONS_MAX:
                 idlest = min(self._connections, key=lambda connection: connection.deadline)
                 idlest.cancel()
@@ -130,7 +120,7 @@ class NameServer:
                 self._engine.count("dns connection displaced")
             connection = trio.CancelScope(deadline=self._idle_deadline())
             self._connections.add(connection)
-            self._tasks.start(self._serve_connection, stream, connection)
+            tasks.start(self._serve_connection, stream, connection)
 
     def _idle_deadline(self) -> float:
         return min(trio.current_time() + IDLE_S, self._closes_at)
@@ -176,9 +166,9 @@ async def run_dns(
 ) -> None:
     """Run the name server until it is closed or cancelled. `nursery.start` returns the server."""
     async with open_tasks(engine.guard) as connections, open_tasks(engine.guard) as listeners:
-        server = NameServer(engine, zones, udp, tcp, connections, listeners.cancel_scope)
+        server = NameServer(engine, zones, udp, listeners.cancel_scope)
         engine.faults.add_poll(server.poll_faults)
         listeners.start_loop(server.serve_datagrams)
-        listeners.start_loop(server.accept_connections)
+        listeners.start_loop(server.accept_connections, tcp, connections)
         log.info("name server listening address=%s", format_address(udp.address))
         task_status.started(server)

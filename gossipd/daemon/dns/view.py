@@ -65,9 +65,6 @@ class CurrentZones:
             self._rejoin_deadline = min(self._rejoin_deadline, clock() + HOLD_S)
         while clock() < self._rejoin_deadline and (node.is_adding_members or self.get().is_uncertain):
             await trio.sleep(HOLD_POLL_S)
-        if not node.is_adding_members:
-            self._merge_deadline = inf
-            return
         deadline = self._merge_deadline = min(self._merge_deadline, clock() + HOLD_S)
         while clock() < deadline and node.is_adding_members:
             await trio.sleep(HOLD_POLL_S)
@@ -92,8 +89,6 @@ class CurrentZones:
             catalog,
             own_name=self._engine.node.name,
             addresses_max=self._settings.addresses_max,
-            is_uncertain=True,
-            awaited_services=(),
             indexing=self._indexing,
         )
 
