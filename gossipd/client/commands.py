@@ -12,10 +12,11 @@ from gossipd.base.text import to_bytes
 from gossipd.client.blocking import Answer, Client, ClientError
 from gossipd.client.operations.arrivals import Arrival, Receiver
 from gossipd.client.operations.plan import Plan, parse_batch
-from gossipd.client.operations.query import run_at_once
+from gossipd.client.operations.query_progress import Observer
 from gossipd.client.operations.query_sender import KEY_VARIABLE, QuerySender, Request
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.rolling import run_in_batches
+from gossipd.client.operations.signing import run_signed
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.client.operations.targets import Targets
 from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, find_script_error
@@ -87,13 +88,11 @@ def run_command(
         EXEC_QUERY, _payload(command, input), timeout_s=timeout_s or 0.0, is_signed=True, key_file=key_file
     )
     collector = _Collector()
+    observer = Observer()
     with QuerySender(partial(Client, address, auth_key=auth_key), request, collector) as sender:
         targets = _select(sender.client, nodes, set(_names(exclude)), dict(tags or {}))
         try:
-            if plan:
-                summary = run_in_batches(sender, targets, plan, lambda event: None)
-            else:
-                summary = run_at_once(sender, targets, lambda event: None)
+            summary = run_in_batches(sender, targets, plan, observer) if plan else run_signed(sender, targets, observer)
         except SigningError as error:
             raise ClientError(f"cannot sign: {error}") from None
     if isinstance(summary.interruption, KeyboardInterrupt):
@@ -143,7 +142,7 @@ def _select(client: Client, nodes: Iterable[str] | None, excluded: set[str], tag
     names = [] if nodes is None else _names(nodes)
     if nodes is not None and not names:
         raise ValueError("nodes is empty; for all members, pass None")
-    targets = Targets(client, names, tags, excluded=excluded)
+    targets = Targets(client.members(unlisted=True), names, tags, excluded=excluded)
     untagged = targets.selected_by_accident()
     missing_tags = {untagged.get(name) for name in targets.alive}
     for tag, expression in tags.items():

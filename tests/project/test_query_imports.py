@@ -17,15 +17,12 @@ NEVER_AFTERWARDS = (
     "gossipd.ctl.main:main",
     "gossipd.ctl.main:_dispatch",
     "gossipd.ctl.cli.arguments:",
-    f"{QUERY}.preload:",
+    "gossipd.ctl.member_names:",
     f"{QUERY}.options:_read_",
+    f"{QUERY}.command:run",
     f"{QUERY}.command:_choose_view",
-    f"{QUERY}.command:_send",
-    f"{QUERY}.command:_dry_run",
     f"{QUERY}.selection:",
     f"{QUERY}.nodes:_match",
-    "gossipd.client.operations.query:_run_signed",
-    "gossipd.client.operations.rolling:_create_signer",
     "gossipd.client.operations.targets:",
     "gossipd.client.filters:_is_valid",  # A renewed signature has the same filters as the first one.
     "gossipd.client.msgpack:",  # It does without the package if the import fails.
@@ -33,40 +30,22 @@ NEVER_AFTERWARDS = (
     "gossipd.client.calls:drain",
     "gossipd.client.calls:undrain",
 )
-# The same, unless the query is of this kind.
-ONLY_ROLLING = (f"{QUERY}.command:run_query", f"{QUERY}.json_views:_not_back_record")
-ONLY_SIGNED = (f"{QUERY}.command:_signing_failure", f"{QUERY}.command:_explain_")
-ONLY_ROLLING_OR_SIGNED = (f"{QUERY}.reporter:report",)
-
-SCRIPT = f"""
-import sys
-sys.path.append({str(ROOT)!r})
-import gossipd.ctl.main, {QUERY}.command
-for name in sys.argv[2:]:
-    __import__(name)
-{QUERY}.command.preload(is_rolling="rolling" in sys.argv[1], is_signed="signed" in sys.argv[1])
-print(*sys.modules)
-"""
+ONLY_ROLLING = (f"{QUERY}.json_views:_not_back_record",)
 
 
-@pytest.mark.parametrize("view", ["views", "fold_view", "json_views", "directory_view", "member_lines", "follow_view"])
-@pytest.mark.parametrize(
-    ("kind", "operations", "unused"),
-    [
-        ("plain", [], ONLY_ROLLING + ONLY_SIGNED + ONLY_ROLLING_OR_SIGNED),
-        ("rolling", ["rolling"], ONLY_SIGNED),
-        ("signed", ["signing"], ONLY_ROLLING),
-        ("signed rolling", ["signing", "rolling"], ()),
-    ],
-)
-def test_whatever_a_query_may_import_later_is_loaded_before_it_is_sent(view, kind, operations, unused):
-    modules = [f"{QUERY}.exec", f"{QUERY}.{view}", *(f"gossipd.client.operations.{name}" for name in operations)]
-    loaded = set(subprocess.check_output([sys.executable, "-IS", "-c", SCRIPT, kind, *modules], text=True).split())
+@pytest.mark.parametrize("view", ["text_view", "json_views", "directory_view", "follow_view"])
+@pytest.mark.parametrize("entry", ["command", "signed_or_rolling", "exec", "copy"])
+def test_whatever_a_query_may_import_later_is_loaded_before_it_is_sent(entry, view):
+    modules = f"gossipd.ctl.main, {QUERY}.{entry}, {QUERY}.{view}"
+    script = f"import sys; sys.path.append({str(ROOT)!r}); import {modules}; print(*sys.modules)"
+    loaded = set(subprocess.check_output([sys.executable, "-IS", "-c", script], text=True).split())
+    is_plain = entry == "command"
+    unused = ONLY_ROLLING if is_plain else ()
     assert [
         (module, function, imported)
         for module in sorted(loaded & MODULES.keys())
         for function, imported in imports_in_functions(module)
-        if (imported in MODULES or kind != "plain")
+        if (imported in MODULES or not is_plain)
         and imported not in loaded
         and not f"{module}:{function}".startswith(NEVER_AFTERWARDS + unused)
     ] == []

@@ -6,7 +6,7 @@ from gossipd.client.blocking import Answer
 
 
 class Omission:
-    """The reasons why the beginning of an output is missing. This is no enum, because importing that module is slow."""
+    """The reasons why the beginning of an output is missing."""
 
     TOO_LONG = "too long"  # the output was longer than a member keeps
     CUT_BY_MEMBER = "cut by member"  # the member has kept less than that

@@ -1,7 +1,7 @@
 """Sends a file that does not fit one query, as a series of signed commands that any handler for exec can run.
 
 The request of a `PieceSender` is the offer of the file. After it, the members that need the file get each piece, and
-then the command that installs it. To `run_at_once`, `run_in_batches` and the receiver, the series looks like one query
+then the command that installs it. To `run_signed`, `run_in_batches` and the receiver, the series looks like one query
 in which each member has one result: that of the step at which it has left the series.
 
 Each batch gets its own series, so nothing waits on a member during a pause. The signatures name the same members as
@@ -19,8 +19,8 @@ from gossipd.base.text import to_bytes, to_text
 from gossipd.client.blocking import Answer, Client, ClientError, Query
 from gossipd.client.operations.arrivals import Receiver
 from gossipd.client.operations.copy_script import STAGE_IDLE_S, Copy, install_payload, is_unchanged, piece_payload
-from gossipd.client.operations.query_progress import Report
-from gossipd.client.operations.query_sender import Interruption, QueryResult, QuerySender, Request
+from gossipd.client.operations.query_progress import Observer
+from gossipd.client.operations.query_sender import QueryResult, QuerySender, Request
 from gossipd.client.operations.signing import Signer
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.model.statement import Statement, parse_statement, split_signature
@@ -36,25 +36,15 @@ class _Step(Enum):
 
 
 class PieceSender(QuerySender):
-    """The sender of a signed request with the `offer_payload` of `copy`.
-
-    `on_piece` is called with the number of each piece just before it is sent, and with 0 after the last one.
-    """
+    """The sender of a signed request with the `offer_payload` of `copy`."""
 
     def __init__(
-        self,
-        connect: Callable[[], Client],
-        request: Request,
-        receiver: Receiver,
-        copy: Copy,
-        report: Report,
-        on_piece: Callable[[int], None],
+        self, connect: Callable[[], Client], request: Request, receiver: Receiver, copy: Copy, observer: Observer
     ) -> None:
         super().__init__(connect, request, receiver)
         self._offer = request
         self._copy = copy
-        self._report = report
-        self._on_piece = on_piece
+        self._observer = observer
         self._signers: dict[bytes, Signer] = {}  # by payload
         self._step = _Step.OFFER
         self._waiting: set[str] = set()  # the members of this series that need the file, and have no result yet
@@ -66,59 +56,59 @@ class PieceSender(QuerySender):
         self._step = _Step.OFFER
         self._waiting = set()
         self._dropped = []
-        offer = super().send(nodes, tags, label, signature)
+        offer, interruption = super().send(nodes, tags, label, signature)
         needy = set(self._waiting)
-        last = QueryResult(Query(iter(())), None, offer.interruption)
+        install = Query(iter(()))
         try:
-            if needy and not offer.interruption:
-                last = self._transfer(parse_statement(split_signature(signature)[0]), label) or last
+            if needy and not interruption:
+                install, interruption = self._transfer(parse_statement(split_signature(signature)[0]), label)
         except (KeyboardInterrupt, ClientError) as error:
-            last.interruption = error
+            interruption = error
         except SigningError as error:
-            last.interruption = ClientError(f"cannot sign the rest of the copy: {error}")
+            interruption = ClientError(f"cannot sign the rest of the copy: {error}")
         finally:
             self.request = self._offer
         if self._step is not _Step.INSTALL:
             for name in sorted(self._waiting):
                 self._drop(name, "the transfer was interrupted")
             if self._fetcher is not None:  # it holds the results of the dropped members
-                last.interruption = self._fetcher.finish(interrupted=False) or last.interruption
-        return QueryResult(self._merge(offer.query, last.query, needy), offer.silent, last.interruption)
+                interruption = self._fetcher.finish(interrupted=False) or interruption
+        return self._merge(offer, install, needy), interruption
 
-    def _transfer(self, statement: Statement, label: str) -> QueryResult | None:
-        """Send the pieces, and return the result of the installation, or None if no member is left for it."""
+    def _transfer(self, statement: Statement, label: str) -> QueryResult:
+        """Send the pieces, and return the result of the installation, which is empty if no member is left for it."""
         self._step = _Step.PIECE
         has_timed_out = self.has_timed_out
         try:
             for number in range(1, self._copy.piece_count + 1):
-                if interruption := self._send_piece(number, statement, label):
-                    raise interruption
+                self._send_piece(number, statement, label)
                 if not self._waiting:
-                    return None
+                    return Query(iter(())), None
         finally:
             self.has_timed_out = has_timed_out
-            self._on_piece(0)
+            self._observer.on_piece(0)
         signature = self._prepare(install_payload(self._copy, self._offer.run_id), self._offer.timeout_s, statement)
         self._step = _Step.INSTALL
         result = super().send(sorted(self._waiting), {}, label, signature)
         self.has_timed_out |= has_timed_out
         return result
 
-    def _send_piece(self, number: int, statement: Statement, label: str) -> Interruption | None:
-        """Send a piece to the waiting members, and drop those that do not confirm it."""
+    def _send_piece(self, number: int, statement: Statement, label: str) -> None:
+        """Send a piece to the waiting members, and drop those that do not confirm it. Raises an interruption."""
         piece = f"piece {number} of {self._copy.piece_count}"
         timeout_s = min(self._offer.timeout_s or PIECE_TIMEOUT_S, PIECE_TIMEOUT_S)
         signature = self._prepare(piece_payload(self._copy, self._offer.run_id, number), timeout_s, statement)
         self._piece_results = {}
-        self._on_piece(number)
-        result = super().send(sorted(self._waiting), {}, f"{label}, {piece}" if label else piece, signature)
+        self._observer.on_piece(number)
+        _, interruption = super().send(sorted(self._waiting), {}, f"{label}, {piece}" if label else piece, signature)
         for name in sorted(self._waiting):
             answer = self._piece_results.get(name)
             if answer is not None and answer.failed:
                 self._drop(name, f"{piece} failed: {to_text(answer.payload or b'').strip() or 'there is no output'}")
-            elif answer is None and not result.interruption:
+            elif answer is None and not interruption:
                 self._drop(name, f"the member did not confirm {piece}")
-        return result.interruption
+        if interruption:
+            raise interruption
 
     def _prepare(self, payload: bytes, timeout_s: float, statement: Statement) -> bytes:
         """Make `payload` the request, and return a signature with the conditions of `statement`."""
@@ -127,7 +117,7 @@ class PieceSender(QuerySender):
         self.request.timeout_s = timeout_s
         if payload not in self._signers:
             valid_s = statement.expires - statement.signed
-            self._signers[payload] = Signer(self.client, self.request, statement.tags, valid_s, self._report)
+            self._signers[payload] = Signer(self, statement.tags, valid_s, self._observer)
         signer = self._signers[payload]
         if signer.is_due():
             signer.sign(statement.nodes)
@@ -162,6 +152,7 @@ class PieceSender(QuerySender):
             return [name for name in names if name not in needy]
 
         merged = Query(iter(()))
+        merged.silent = offer.silent
         merged.acked = offer.acked
         merged.answered = settled(offer.answered) + install.answered
         merged.done = settled(offer.done) + install.done

@@ -1,8 +1,7 @@
-"""The options of a rolling run, and how they divide its members into batches."""
+"""The options of a rolling run: the size of its batches, its pauses and its waits."""
 
 from __future__ import annotations
 
-from collections.abc import Container
 from typing import NamedTuple
 
 BATCH_MAX = 65536
@@ -36,16 +35,3 @@ class Plan(NamedTuple):
     def size_for(self, count: int) -> int:
         """Return the size of a full batch in a run with `count` members."""
         return max((count * self.batch_size + 99) // 100, 1) if self.is_percentage else self.batch_size
-
-    def batches(self, names: list[str], last: str | None = None, first: Container[str] = ()) -> list[list[str]]:
-        """Divide the names into batches, in their order.
-
-        Those in `first` precede the others, and share no batch with them. `last` ends its group, in a batch by itself.
-        """
-        size = self.size_for(len(names))
-        batches = []
-        for group in ([name for name in names if name in first], [name for name in names if name not in first]):
-            others = [name for name in group if name != last]
-            batches += [others[start : start + size] for start in range(0, len(others), size)]
-            batches += [[name] for name in group if name == last]
-        return batches

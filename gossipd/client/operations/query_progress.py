@@ -1,13 +1,8 @@
-"""The values with which a signed or rolling query reports its progress.
-
-A step takes time. It is reported when it begins, and `StepEnded` follows it, also after an exception. Steps may be
-nested. All other values stand for a moment. A plain query reports nothing, and does not import this module.
-"""
+"""What a signed or rolling query reports to its observer. A plain query has none, and does not import this module."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, nullcontext
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -39,139 +34,61 @@ class Unready(NamedTuple):
     needed: tuple[str, ...] = ()  # with LAST_INSTANCE, those services
 
 
-# --- steps ---
+class Step(Enum):
+    """Something that takes time."""
+
+    ASKING_AGENT = auto()  # the ssh-agent is asked for its keys
+    SIGNING_WITH_AGENT = auto()
+    SIGNING_WITH_FILE = auto()  # ssh-keygen may prompt for a passphrase on the terminal
+    AWAITING_FIRST_CHECKS = auto()  # the run notes which services are up, and waits for those not checked yet
+    RECONNECTING = auto()  # the daemon has gone, and may be restarting
+    REJOINING = auto()  # a restarted daemon gets time to find the members of the next batch
 
 
-class AskingAgent(NamedTuple):
-    """The ssh-agent is asked for its keys."""
+class Observer:
+    """Is called as a query progresses. This class ignores it all, and a subclass overrides what it wants to show."""
 
+    def during(self, step: Step) -> AbstractContextManager[object]:
+        """Return the context in which a step runs. Steps, pauses and waits may be nested."""
+        return nullcontext()
 
-class Signing(NamedTuple):
-    """ssh-keygen runs. Unless the key is in the agent, it may prompt for a passphrase on the terminal."""
+    def during_pause(self, pause_s: float) -> AbstractContextManager[object]:
+        """Return the context in which the run pauses after a batch."""
+        return nullcontext()
 
-    is_in_agent: bool
+    def during_wait(self, batch: list[str] | None, wait_s: float) -> AbstractContextManager[object]:
+        """Return the context in which the run waits up to `wait_s` for `batch`, or for all members if that is None."""
+        return nullcontext()
 
+    def on_batch(self, number: int, total: int) -> None:
+        """The query is about to be sent to a batch. The first one has the number 1."""
 
-class AwaitingFirstChecks(NamedTuple):
-    """The run notes which services are up, and waits for those that have not been checked yet."""
+    def on_piece(self, number: int) -> None:
+        """A piece of a copied file is about to be sent. The number 0 follows the last one."""
 
+    def on_poll(self, unready: list[Unready]) -> None:
+        """A poll of the current wait has ended. If no member is `unready`, the members are settling."""
 
-class Pausing(NamedTuple):
-    """The run pauses after a batch."""
+    def on_own_node(self, name: str, is_last: bool) -> None:
+        """The daemon's own node is in a paced run, which cannot go on if the script shuts that node down."""
 
-    pause_s: float
+    def on_down_first(self, members: dict[str, list[str]]) -> None:
+        """Members go first because services are down on them that others have up. They are listed by service."""
 
+    def on_last_instances(self, members: list[Unready]) -> None:
+        """The first batch has to wait, because its `members` have the obstacle LAST_INSTANCE."""
 
-class Waiting(NamedTuple):
-    """The run waits up to `wait_s` for the members of `batch`, or for all of its members if that is None."""
+    def on_members_left_out(self, names: list[str]) -> None:
+        """These targets of a paced run are not alive, and will not be queried."""
 
-    batch: list[str] | None
-    wait_s: float
+    def on_services_ignored(self, members: dict[str, list[str]]) -> None:
+        """The run will not wait for services that are not up at its start. The members are listed by service."""
 
+    def on_other_runs(self, name: str, runs: list[RollingRun]) -> None:
+        """Other rolling runs of the query `name` are under way. The oldest comes first."""
 
-class Reconnecting(NamedTuple):
-    """The daemon has gone, and may be restarting."""
+    def on_touch_needed(self, prompt: str) -> None:
+        """A FIDO key waits to be touched. `prompt` is the line that ssh-keygen has written."""
 
-
-class Rejoining(NamedTuple):
-    """A restarted daemon gets time to find the members of the next batch."""
-
-
-class StepEnded(NamedTuple):
-    """The innermost step has ended."""
-
-
-# --- moments ---
-
-
-class BatchStarted(NamedTuple):
-    """The query is about to be sent to the `names`. The first batch has the number 1."""
-
-    number: int
-    total: int
-    names: list[str]
-
-
-class Polled(NamedTuple):
-    """What the latest poll of a wait has found. If no member is `unready`, the members are settling."""
-
-    unready: list[Unready]
-
-
-class OwnNodeLast(NamedTuple):
-    """The daemon's own node is the last batch. If the script shuts it down, the run cannot see it come back."""
-
-    name: str
-
-
-class OwnNodeEarly(NamedTuple):
-    """The daemon's own node is not in the last batch of a paced run. If the script shuts it down, the run ends."""
-
-    name: str
-
-
-class DownFirst(NamedTuple):
-    """Members go first because services are down on them that others have up. `members` has them for each service."""
-
-    members: dict[str, list[str]]
-
-
-class LastInstances(NamedTuple):
-    """The first batch has to wait, because its `members` have the obstacle LAST_INSTANCE."""
-
-    members: list[Unready]
-
-
-class MembersLeftOut(NamedTuple):
-    """These targets of a paced run are not alive, and will not be queried."""
-
-    names: list[str]
-
-
-class ServicesIgnored(NamedTuple):
-    """The run will not wait for services that are not up at its start. `members` has the names for each service."""
-
-    members: dict[str, list[str]]
-
-
-class OtherRuns(NamedTuple):
-    """Other rolling runs of the query `name` are under way. The oldest comes first."""
-
-    name: str
-    runs: list[RollingRun]
-
-
-class TouchNeeded(NamedTuple):
-    """A FIDO key waits to be touched. `prompt` is the line that ssh-keygen has written."""
-
-    prompt: str
-
-
-class SignatureAged(NamedTuple):
-    """A signature has expired, or nearly so, while it was being made."""
-
-
-Step = AskingAgent | Signing | AwaitingFirstChecks | Pausing | Waiting | Reconnecting | Rejoining
-Notice = (
-    OwnNodeLast
-    | OwnNodeEarly
-    | DownFirst
-    | LastInstances
-    | MembersLeftOut
-    | ServicesIgnored
-    | OtherRuns
-    | TouchNeeded
-    | SignatureAged
-)
-QueryEvent = Step | StepEnded | BatchStarted | Polled | Notice
-Report = Callable[[QueryEvent], None]
-
-
-@contextmanager
-def reporting(report: Report, step: Step) -> Iterator[None]:
-    """Report that `step` lasts for the duration of the block."""
-    report(step)
-    try:
-        yield
-    finally:
-        report(StepEnded())
+    def on_signature_aged(self) -> None:
+        """A signature has expired, or nearly so, while it was being made."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from math import inf
+from pwd import getpwuid
 from time import monotonic
 
 from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost, Query
@@ -14,14 +16,14 @@ from gossipd.model.handlers import REFUSAL_PREFIX, RUN_ID_DIGITS
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from gossipd.client.calls import T
 
 KEY_VARIABLE = "GOSSIPCTL_KEY"  # it selects the key if the caller does not
 
 # The exceptions that can end a query early without discarding the results so far.
 Interruption = KeyboardInterrupt | ClientError
+# The results of the members, and the exception that ended their query early, if any.
+QueryResult = tuple[Query, Interruption | None]
 
 
 class Request:
@@ -50,19 +52,6 @@ class Request:
         self.is_signed = is_signed
         self.key_file = key_file
         self.run_id = os.urandom(RUN_ID_DIGITS // 2).hex()
-
-
-class QueryResult:
-    """The outcome of one query.
-
-    `query` holds the results of the members. `silent` names the members that did not respond according to the daemon,
-    or is None if the daemon cannot tell. `interruption` is the exception that ended the query early, if any.
-    """
-
-    def __init__(self, query: Query, silent: list[str] | None, interruption: Interruption | None) -> None:
-        self.query = query
-        self.silent = silent
-        self.interruption = interruption
 
 
 class QuerySender:
@@ -142,8 +131,9 @@ class QuerySender:
         self.has_timed_out = monotonic() >= deadline
         if self._fetcher is not None:
             interruption = self._fetcher.finish(isinstance(interruption, KeyboardInterrupt)) or interruption
-        # A restarted daemon does not know which members the query was sent to.
-        return QueryResult(query, None if was_resumed else query.silent, interruption)
+        if was_resumed:
+            query.silent = None  # a restarted daemon does not know which members the query was sent to
+        return query, interruption
 
     def reconnect(self, within_s: float, call: Callable[[Client], T]) -> T | None:
         """Replace `client` with a new one on which `call` succeeds. Return its result, or None after `within_s`."""
@@ -191,7 +181,8 @@ class QuerySender:
         if answer.reference:
             self.fetching.add(answer.node)
             try:
-                self._fetcher = self._fetcher or self._create_fetcher()
+                if self._fetcher is None:
+                    self._fetcher = Fetcher(self.connect, lambda: self._restarted_at, self._receiver, self._deliver)
             except KeyboardInterrupt:  # it arrived while the fetcher started, and the summary will list this member
                 arrival.omission = Omission.INTERRUPTED
                 self._deliver(arrival)
@@ -203,9 +194,6 @@ class QuerySender:
         else:
             self._fetcher.add(arrival)
 
-    def _create_fetcher(self) -> Fetcher:
-        return Fetcher(self.connect, lambda: self._restarted_at, self._receiver, self._deliver)
-
     def _deliver(self, arrival: Arrival) -> None:
         """Pass an arrival to the receiver. Once there is a fetcher, its thread calls this."""
         if not arrival.answer.ack:
@@ -215,8 +203,6 @@ class QuerySender:
 
 def invoking_user() -> str:
     """Return the name of the user who runs this program, as in "alice as root" if it runs through sudo."""
-    from pwd import getpwuid
-
     try:
         name = getpwuid(os.getuid()).pw_name
     except KeyError:

@@ -33,17 +33,7 @@ from gossipd.base.text import to_bytes
 from gossipd.client.blocking import Client, ClientError, Member
 from gossipd.client.calls import PING_QUERY
 from gossipd.client.operations.plan import Plan
-from gossipd.client.operations.query_progress import (
-    AwaitingFirstChecks,
-    DownFirst,
-    Obstacle,
-    Polled,
-    Report,
-    ServicesIgnored,
-    Unready,
-    Waiting,
-    reporting,
-)
+from gossipd.client.operations.query_progress import Observer, Obstacle, Step, Unready
 from gossipd.client.operations.rolling_connection import RollingConnection
 from gossipd.client.operations.targets import left_long_ago
 from gossipd.model.services.tags import SERVICE_PREFIX, STARTING, Announcement, ServiceState, announcements
@@ -66,40 +56,30 @@ class Readiness:
     run out of time.
     """
 
-    def __init__(self, connection: RollingConnection, names: list[str], plan: Plan, report: Report) -> None:
+    def __init__(self, connection: RollingConnection, names: list[str], plan: Plan, observer: Observer) -> None:
         assert plan.wait_s is not None
         self._connection = connection
         self._plan = plan
         self._wait_s = plan.wait_s
-        self._report = report
+        self._observer = observer
         self._expected: dict[str, set[str]] = {name: set() for name in names}
         self._seen_up: set[tuple[str, str]] = set()  # each member and service that was up before the script ran there
         self._to_come = set(names)  # the members whose batch has not begun
-        self._at_stake: set[str] = set()  # the services that those have up
+        self.at_stake: set[str] = set()  # the services that those have up
         self._members: dict[str, Member] = {}  # the member list at the latest poll
         self.unready: list[Unready] = []
         self.has_timed_out = False
 
-    def record_start(self) -> set[str]:
-        """Note which services are up, report the others, and return the members that go first. Raises ClientError."""
+    def record_start(self) -> None:
+        """Note which services are up. Raises ClientError."""
         deadline = monotonic() + SETTLE_S
-        with reporting(self._report, AwaitingFirstChecks()):
+        with self._observer.during(Step.AWAITING_FIRST_CHECKS):
             self._read_members(self._connection.client())
             # A service that has not been checked yet is probably up, and must not be overlooked.
-            while monotonic() < deadline and any(service.reason == STARTING for _, service in self._services_not_up()):
+            while monotonic() < deadline and any(service.reason == STARTING for _, service in self.services_not_up()):
                 sleep(POLL_INTERVAL_S)
                 self._read_members(self._connection.client())
         self._note_services_up(list(self._expected))
-        down: dict[str, list[str]] = {}
-        ignored: dict[str, list[str]] = {}
-        for name, service in self._services_not_up():
-            counts = service.state is ServiceState.DOWN and service.service in self._at_stake
-            (down if counts else ignored).setdefault(service.service, []).append(name)
-        if down:
-            self._report(DownFirst(down))
-        if ignored:
-            self._report(ServicesIgnored(ignored))
-        return {name for names in down.values() for name in names}
 
     def begin_batch(self, names: list[str]) -> None:
         """Note, from the latest poll, which services these members must have up after the script."""
@@ -114,12 +94,12 @@ class Readiness:
             self._expected[name] |= services
             self._seen_up.update((name, service) for service in services)
         if not self._plan.is_forced:
-            self._at_stake = {service for name in self._to_come for service in self._services_in(ServiceState.UP, name)}
+            self.at_stake = {service for name in self._to_come for service in self._services_in(ServiceState.UP, name)}
 
     def _expect_services_at_stake(self, names: list[str]) -> None:
         """From now on, require the services at stake that are down on these members, if their batch has begun."""
         for name in set(names) - self._to_come:
-            self._expected[name] |= self._services_in(ServiceState.DOWN, name) & self._at_stake
+            self._expected[name] |= self._services_in(ServiceState.DOWN, name) & self.at_stake
 
     def needs_force(self) -> bool:
         """Return True if only instances that were out of use before the script hold the run up, as a standby does."""
@@ -175,16 +155,15 @@ class Readiness:
         next_ping = 0.0
         ready_since: float | None = None
         self.unready = []
-        with reporting(self._report, Waiting(names if is_batch else None, self._wait_s)):
+        with self._observer.during_wait(names if is_batch else None, self._wait_s):
             while True:
                 now = monotonic()
                 is_last = settle_s == 0 or (ready_since is not None and now >= ready_since + settle_s)
                 pings = is_last or ready_since is None or now >= next_ping
                 if pings:
                     next_ping = now + PING_INTERVAL_S
-                self.unready = self._poll(names, pings=pings, pings_services=is_batch) or self.last_instances(
-                    next_batch
-                )
+                unready = self._poll(names, pings=pings, pings_services=is_batch)
+                self.unready = unready or self.last_instances(next_batch)
                 if self.unready:
                     if monotonic() >= deadline:
                         self.has_timed_out = True
@@ -195,7 +174,7 @@ class Readiness:
                     return True
                 elif ready_since is None:
                     ready_since = monotonic()
-                self._report(Polled(self.unready))
+                self._observer.on_poll(self.unready)
                 sleep(POLL_INTERVAL_S)
 
     def _poll(self, names: list[str], *, pings: bool, pings_services: bool) -> list[Unready]:
@@ -222,7 +201,8 @@ class Readiness:
     def _services_in(self, state: ServiceState, name: str) -> set[str]:
         return {service.service for service in self._services(name) if service.state is state}
 
-    def _services_not_up(self) -> list[tuple[str, Announcement]]:
+    def services_not_up(self) -> list[tuple[str, Announcement]]:
+        """Return the instances on members of the run that were not up at the latest poll."""
         return [
             (name, service)
             for name in self._expected
@@ -238,7 +218,7 @@ class Readiness:
         if member.shown_status != "alive":
             return Unready(name, Obstacle.NOT_ALIVE, status=member.shown_status)
         announced = {service.service: service for service in self._services(name)}
-        up = {service.service for service in announced.values() if service.state is ServiceState.UP}
+        up = self._services_in(ServiceState.UP, name)
         not_up = tuple((service, announced.get(service)) for service in sorted(self._expected[name] - up))
         return Unready(name, Obstacle.SERVICES_NOT_UP, not_up=not_up) if not_up else None
 

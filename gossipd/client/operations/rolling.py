@@ -3,106 +3,62 @@
 from __future__ import annotations
 
 from time import monotonic, sleep
-from typing import TYPE_CHECKING
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Query, TimedOut
-from gossipd.client.daemon_state import DaemonState
 from gossipd.client.operations.plan import Plan
-from gossipd.client.operations.query_progress import (
-    BatchStarted,
-    LastInstances,
-    MembersLeftOut,
-    Obstacle,
-    OwnNodeEarly,
-    OwnNodeLast,
-    Pausing,
-    Rejoining,
-    Report,
-    Unready,
-    reporting,
-)
+from gossipd.client.operations.query_progress import Observer, Obstacle, Step, Unready
 from gossipd.client.operations.query_sender import QuerySender
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.readiness import Readiness
 from gossipd.client.operations.rolling_connection import RollingConnection
+from gossipd.client.operations.rolling_order import choose_batches
+from gossipd.client.operations.signing import Signer
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.client.operations.targets import Targets
-
-if TYPE_CHECKING:  # it is slow to import, and not every run is signed
-    from gossipd.client.operations.signing import Signer
+from gossipd.model.statement import VALID_MAX_S
 
 PAUSE_POLL_INTERVAL_S = 1.0  # during a pause, how often to test the connection, on which the announcement depends
 REJOIN_S = 10.0  # how long a restarted daemon gets to find the members of the next batch again
 REJOIN_POLL_INTERVAL_S = 0.1
 
 
-def run_in_batches(sender: QuerySender, targets: Targets, plan: Plan, report: Report) -> QuerySummary:
+def run_in_batches(sender: QuerySender, targets: Targets, plan: Plan, observer: Observer) -> QuerySummary:
     """Query the live targets, and stop after a batch in which a member does not succeed, or does not come back.
 
-    Raises ClientError, SigningError or UnknownTargets if the run fails before any member has acknowledged. A later
+    Raises ClientError or SigningError if the run fails before any member has acknowledged. A later
     error, and a KeyboardInterrupt, become the `interruption` of the result.
     """
-    targets.require_known()
-    summary = _RollingRun(sender, targets, plan, report).run() if targets.alive else QuerySummary()
+    summary = _RollingRun(sender, targets, plan, observer).run() if targets.alive else QuerySummary()
     summary.add_not_alive(targets, is_rolling=True)
     return summary
 
 
-def preview_batches(sender: QuerySender, targets: Targets, plan: Plan, report: Report) -> list[list[str]]:
+def preview_batches(sender: QuerySender, targets: Targets, plan: Plan, observer: Observer) -> list[list[str]]:
     """Return the batches of a run that would start now, which must have live targets. Raises ClientError."""
     readiness = (
-        None if plan.wait_s is None else Readiness(RollingConnection(sender, report), targets.alive, plan, report)
+        None if plan.wait_s is None else Readiness(RollingConnection(sender, observer), targets.alive, plan, observer)
     )
-    return _divide(sender.client, targets, plan, readiness, report)
-
-
-def _divide(
-    client: Client, targets: Targets, plan: Plan, readiness: Readiness | None, report: Report
-) -> list[list[str]]:
-    """Return the batches, and report what is unusual about them. Raises ClientError.
-
-    Members with a service down come first, because a bad script can do least harm there. In a paced run, the daemon's
-    own node comes as late as possible, because the run depends on it.
-    """
-    own_name = DaemonState(client.stats()).name if plan.is_paced else None
-    alive = set(targets.alive)
-    names = [name for name in targets.nodes if name in alive] if plan.keeps_order and targets.nodes else targets.alive
-    first = readiness.record_start() if readiness else set()
-    last = None if plan.keeps_order else own_name
-    batches = plan.batches(names, last, first)
-    if readiness and (drained := readiness.drained_peers(batches[0])):  # the script may put them back into use
-        batches = plan.batches(names, last, first | drained)
-    if own_name is not None and own_name in alive:
-        report(OwnNodeLast(own_name) if own_name in batches[-1] else OwnNodeEarly(own_name))
-    if readiness and (members := readiness.last_instances(batches[0])):
-        report(LastInstances(members))
-    return batches
+    return choose_batches(sender.client, targets, plan, readiness, observer)
 
 
 class _RollingRun:
     """The state of one run that has live targets."""
 
-    def __init__(self, sender: QuerySender, targets: Targets, plan: Plan, report: Report) -> None:
+    def __init__(self, sender: QuerySender, targets: Targets, plan: Plan, observer: Observer) -> None:
         """Select the key."""
         self._sender = sender
         self._targets = targets
         self._plan = plan
-        self._report = report
-        self._signer = self._create_signer() if sender.request.is_signed else None
+        self._observer = observer
+        self._signer = Signer(sender, targets.tags, VALID_MAX_S, observer) if sender.request.is_signed else None
         self._batches: list[list[str]] = []
         self._names = targets.alive  # in the order of the batches, once those are known
-        self._connection = RollingConnection(sender, report)
-        self._readiness = None if plan.wait_s is None else Readiness(self._connection, self._names, plan, report)
+        self._connection = RollingConnection(sender, observer)
+        self._readiness = None if plan.wait_s is None else Readiness(self._connection, self._names, plan, observer)
         self._summary = QuerySummary()
         self._sent_count = 0  # how many of the names have been sent the query
         self._unverified: list[str] = []  # the last batch, until it has settled
         self._synced_client = sender.client  # the daemon behind this client is known to have a member list
-
-    def _create_signer(self) -> Signer:
-        from gossipd.client.operations.signing import Signer
-        from gossipd.model.statement import VALID_MAX_S
-
-        return Signer(self._sender.client, self._sender.request, self._targets.tags, VALID_MAX_S, self._report)
 
     def run(self) -> QuerySummary:
         summary = self._summary
@@ -128,8 +84,8 @@ class _RollingRun:
         self._connection.open()
         self._synced_client = self._sender.client
         if self._plan.is_paced and self._targets.expected_back:
-            self._report(MembersLeftOut(self._targets.expected_back))
-        self._batches = _divide(self._sender.client, self._targets, self._plan, self._readiness, self._report)
+            self._observer.on_members_left_out(self._targets.expected_back)
+        self._batches = choose_batches(self._sender.client, self._targets, self._plan, self._readiness, self._observer)
         self._names = [name for batch in self._batches for name in batch]
 
     def _run_batches(self) -> None:
@@ -172,23 +128,23 @@ class _RollingRun:
         if self._signer:
             self._signer.require_support(client)
         deadline = monotonic() + REJOIN_S
-        with reporting(self._report, Rejoining()):
+        with self._observer.during(Step.REJOINING):
             while monotonic() < deadline and set(batch) - {member.name for member in client.members(status="alive")}:
                 sleep(REJOIN_POLL_INTERVAL_S)
         self._synced_client = client
 
     def _send(self, batch: list[str], number: int) -> bool:
         """Query one batch, and return True if the run may go on."""
-        self._report(BatchStarted(number, len(self._batches), batch))
+        self._observer.on_batch(number, len(self._batches))
         label = f"batch {number} of {len(self._batches)}"
         try:
-            result = self._sender.send(batch, {}, label, self._signer.signature if self._signer else b"")
+            query, interruption = self._sender.send(batch, {}, label, self._signer.signature if self._signer else b"")
         except (ConnectionLost, TimedOut, KeyboardInterrupt):
             self._record(batch, Query(iter(())))  # the daemon may have sent it, so these are not "not asked"
             raise
-        self._record(batch, result.query)
-        self._summary.interruption = result.interruption
-        return result.interruption is None and not self._summary.unsuccessful(self._plan.requires_handler)
+        self._record(batch, query)
+        self._summary.interruption = interruption
+        return interruption is None and not self._summary.unsuccessful(self._plan.requires_handler)
 
     def _record(self, batch: list[str], query: Query) -> None:
         self._sent_count += len(batch)
@@ -197,7 +153,7 @@ class _RollingRun:
 
     def _pause(self, pause_s: float) -> None:
         end = monotonic() + pause_s
-        with reporting(self._report, Pausing(pause_s)):
+        with self._observer.during_pause(pause_s):
             while (left_s := end - monotonic()) > 0:
                 sleep(min(left_s, PAUSE_POLL_INTERVAL_S))
                 try:

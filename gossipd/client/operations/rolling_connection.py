@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost
 from gossipd.client.daemon_state import DaemonState
-from gossipd.client.operations.query_progress import OtherRuns, Reconnecting, Report, reporting
+from gossipd.client.operations.query_progress import Observer, Step
 from gossipd.client.operations.query_sender import QuerySender, invoking_user
 from gossipd.client.operations.reconnection import RESTART_TIMEOUT_S
 
@@ -12,9 +12,9 @@ from gossipd.client.operations.reconnection import RESTART_TIMEOUT_S
 class RollingConnection:
     """Has the sender reconnect when the daemon has restarted, and announces the run on each new connection."""
 
-    def __init__(self, sender: QuerySender, report: Report) -> None:
+    def __init__(self, sender: QuerySender, observer: Observer) -> None:
         self._sender = sender
-        self._report = report
+        self._observer = observer
         self._is_first_announcement = True
         self._skips_announcement = False
         sender.on_reconnect = self._announce
@@ -31,7 +31,7 @@ class RollingConnection:
         try:
             self._sender.client.stats()
         except ClientError as error:
-            with reporting(self._report, Reconnecting()):
+            with self._observer.during(Step.RECONNECTING):
                 if self._sender.reconnect(within_s, lambda client: client) is None:
                     address = self._sender.client.address
                     raise ConnectionLost(f"the daemon at {address} has stopped responding") from error
@@ -53,5 +53,5 @@ class RollingConnection:
             client.close()
             raise ConnectionLost(str(error)) from None
         if self._is_first_announcement and others:
-            self._report(OtherRuns(name, others))
+            self._observer.on_other_runs(name, others)
         self._is_first_announcement = False

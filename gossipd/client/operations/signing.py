@@ -14,39 +14,64 @@ from gossipd.client.blocking import Client
 from gossipd.client.calls import BODY_BYTES_MAX
 from gossipd.client.daemon_state import DaemonState
 from gossipd.client.filters import anchored
-from gossipd.client.operations.query_progress import Report, SignatureAged, Signing, TouchNeeded, reporting
-from gossipd.client.operations.query_sender import Request
+from gossipd.client.operations.query_progress import Observer, Step
+from gossipd.client.operations.query_sender import QuerySender
+from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.signing_errors import KeygenFailed, KeygenMissing, SignedQueryTooLarge, SigningError
 from gossipd.client.operations.signing_key import CERTIFICATE_FILE_SUFFIX, SigningKey, select_key
+from gossipd.client.operations.targets import Targets
 from gossipd.model.handlers import script_input
 from gossipd.model.ssh_keys import plain_key
 from gossipd.model.ssh_signatures import ALTERNATIVES_MAX, ARMORED_BYTES_MAX, parse_ssh_signature
 from gossipd.model.statement import CLOCK_SKEW_S, NAMESPACE, Statement, encode_statement, input_digest, join_signature
 
+SIGNATURE_VALID_S = 300  # for a query that is sent to all of its targets at once
 ATTEMPTS_MAX = 3  # how often a statement is signed if each one has aged too much at the prompt
 NONCE_BYTES = 8  # the ID of the run follows them
 TOUCH_PROMPT = "Confirm user presence"  # ssh-keygen writes this to standard error, and other prompts to the terminal
 
 
-class Signer:
-    """Holds the signature of one request, and renews it when it is about to expire."""
+def run_signed(sender: QuerySender, targets: Targets, observer: Observer) -> QuerySummary:
+    """Sign the query, send it to all live targets at once, and return the results once it has ended or is interrupted.
 
-    def __init__(self, client: Client, request: Request, tags: dict[str, str], valid_s: int, report: Report) -> None:
+    Raises SigningError or ClientError if it cannot be sent, or if the connection fails before it can be resumed.
+    """
+    summary = QuerySummary()
+    if targets.alive:
+        signer = Signer(sender, targets.tags, SIGNATURE_VALID_S, observer)
+        summary.signing_key = signer.key
+        signer.sign(targets.alive)
+        nodes = targets.alive if targets.nodes else []
+        try:
+            query, summary.interruption = sender.send(nodes, targets.tags, signature=signer.signature)
+        except KeyboardInterrupt as interrupt:  # the daemon may have sent it
+            summary.no_ack = targets.alive
+            summary.interruption = interrupt
+        else:
+            # The daemon does not expect an answer from a member that has failed while the user was at a prompt.
+            summary.add(query, list(dict.fromkeys([*targets.alive, *(query.silent or ())])))
+    summary.add_not_alive(targets, is_rolling=False)
+    return summary
+
+
+class Signer:
+    """Holds the signature of a sender's current request, and renews it when it is about to expire."""
+
+    def __init__(self, sender: QuerySender, tags: dict[str, str], valid_s: int, observer: Observer) -> None:
         """Select the key. Raises ClientError if the daemon cannot send signed queries, and SigningError.
 
         Each signature is valid for `valid_s`, and only on members that match the expressions in `tags`.
         """
-        self.require_support(client)
+        self.require_support(sender.client)
         if shutil.which("ssh-keygen") is None:
             raise KeygenMissing
-        self.key = select_key(request.key_file, report)
-        self._run_id = request.run_id
-        self._name = request.name
-        self._payload = request.payload or b""
-        self._cluster = DaemonState(client.stats()).cluster
+        self.key = select_key(sender.request.key_file, observer)
+        self._request = sender.request
+        self._payload = sender.request.payload or b""
+        self._cluster = DaemonState(sender.client.stats()).cluster
         self._tags = {tag: anchored(expression) for tag, expression in tags.items()}
         self._valid_s = valid_s
-        self._report = report
+        self._observer = observer
         # The time that must be left when the query is sent, because a member's clock may be ahead.
         self._margin_s = min(CLOCK_SKEW_S, valid_s // 2)
         self._expires = 0
@@ -67,36 +92,36 @@ class Signer:
             statement = self._new_statement(nodes)
             line = encode_statement(statement)
             room = BODY_BYTES_MAX - len(self._payload) - len(join_signature(line, b""))
-            armored = _with_identities(_sign(self.key, line, self._report), self.key, min(room, ARMORED_BYTES_MAX))
+            armored = _with_identities(_sign(self.key, line, self._observer), self.key, min(room, ARMORED_BYTES_MAX))
             self.signature = join_signature(line, armored)
             self._expires = statement.expires
             if len(self._payload) + len(self.signature) > BODY_BYTES_MAX:
                 raise SignedQueryTooLarge(len(self._payload), len(self.signature), BODY_BYTES_MAX)
             if not self.is_due():
                 return
-            self._report(SignatureAged())
+            self._observer.on_signature_aged()
         raise SigningError(f"each of {ATTEMPTS_MAX} attempts took too long")
 
     def _new_statement(self, nodes: list[str]) -> Statement:
         now = int(time())
         return Statement(
-            query=self._name,
+            query=self._request.name,
             input_sha256=input_digest(script_input(self._payload)),
             cluster=self._cluster,
             tags=self._tags,
             nodes=nodes,
             signed=now,
             expires=now + self._valid_s,
-            nonce=os.urandom(NONCE_BYTES).hex() + self._run_id,
+            nonce=os.urandom(NONCE_BYTES).hex() + self._request.run_id,
         )
 
 
-def _sign(key: SigningKey, statement: bytes, report: Report) -> bytes:
+def _sign(key: SigningKey, statement: bytes, observer: Observer) -> bytes:
     """Return the armored signature of `statement`, under any identity of the key. Raises SigningError."""
     if key.stand_in:
         with suppress(KeygenFailed):  # An agent may keep a key for logins only, as after ssh-add -h.
-            return _run_ssh_keygen(SigningKey(key.name, key.stand_in), statement, report)
-    return _run_ssh_keygen(key, statement, report)
+            return _run_ssh_keygen(SigningKey(key.name, key.stand_in), statement, observer)
+    return _run_ssh_keygen(key, statement, observer)
 
 
 def _with_identities(armored: bytes, key: SigningKey, bytes_max: int) -> bytes:
@@ -115,9 +140,9 @@ def _with_identities(armored: bytes, key: SigningKey, bytes_max: int) -> bytes:
     return signature.armored()
 
 
-def _run_ssh_keygen(key: SigningKey, statement: bytes, report: Report) -> bytes:
+def _run_ssh_keygen(key: SigningKey, statement: bytes, observer: Observer) -> bytes:
     """Return the armored signature of `statement`. Raises SigningError."""
-    with reporting(report, Signing(is_in_agent=bool(key.public))), ExitStack() as stack:
+    with observer.during(Step.SIGNING_WITH_AGENT if key.public else Step.SIGNING_WITH_FILE), ExitStack() as stack:
         public = [stack.enter_context(memory_file(key.public))] if key.public else []
         path = f"/dev/fd/{public[0]}" if public else key.name
         try:
@@ -137,7 +162,7 @@ def _run_ssh_keygen(key: SigningKey, statement: bytes, report: Report) -> bytes:
         complaints = []
         for line in map(to_text, process.stderr):
             if line.startswith(TOUCH_PROMPT):
-                report(TouchNeeded(line.strip()))
+                observer.on_touch_needed(line.strip())
             elif line.strip():
                 complaints.append(line.strip().replace(path, key.name))
         signature = process.stdout.read()

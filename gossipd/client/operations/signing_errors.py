@@ -1,4 +1,4 @@
-"""The reasons why a query cannot be signed. They have their own module, because the signer is slow to import."""
+"""The reasons why a query cannot be signed."""
 
 from __future__ import annotations
 
@@ -21,22 +21,17 @@ class NoKey(SigningError):
 
     def __init__(self, directory: str, agent_error: str) -> None:
         super().__init__(f"{agent_error}, and {directory} has no key file id_*")
-        self.directory = directory
 
 
 class UnusableKey(SigningError):
-    """The named key file cannot be used. The text begins with its `path`."""
-
-    def __init__(self, path: str, text: str) -> None:
-        super().__init__(text)
-        self.path = path
+    """The named key file cannot be used. The text begins with its path."""
 
 
 class KeyNotInAgent(UnusableKey):
     """The named file is a public key, whose private key is neither in the agent nor beside it."""
 
     def __init__(self, path: str, agent_error: str) -> None:
-        super().__init__(path, f"{path} is a public key, and {agent_error or 'the ssh-agent does not have it'}")
+        super().__init__(f"{path} is a public key, and {agent_error or 'the ssh-agent does not have it'}")
 
 
 class KeygenFailed(SigningError):
@@ -59,5 +54,3 @@ class SignedQueryTooLarge(SigningError):
             f"the payload ({payload_bytes} bytes) and its signature ({signature_bytes} bytes) together "
             f"exceed the limit of {bytes_max} bytes"
         )
-        self.payload_bytes = payload_bytes
-        self.signature_bytes = signature_bytes

@@ -11,7 +11,7 @@ from time import time
 from typing import NamedTuple
 
 from gossipd.base.text import to_text
-from gossipd.client.operations.query_progress import AskingAgent, Report, reporting
+from gossipd.client.operations.query_progress import Observer, Step
 from gossipd.client.operations.signing_errors import KeyNotInAgent, NoKey, UnusableKey
 from gossipd.model.ssh_keys import (
     CERTIFICATE_SUFFIX,
@@ -91,6 +91,15 @@ class SigningKey(NamedTuple):
     identity: bytes = b""
     certificates: tuple[bytes, ...] = ()
 
+    @property
+    def selected_identity(self) -> bytes:
+        """The plain key or certificate that signs, or b"" if that is left to ssh-keygen."""
+        return self.identity or AgentKey(self.public).blob
+
+    @property
+    def certificate_file(self) -> str:
+        return _certificate_beside(self.name)
+
 
 class Agent(NamedTuple):
     """What the ssh-agent offers: its `keys` in the order of preference, and the `error` if there are none."""
@@ -100,16 +109,16 @@ class Agent(NamedTuple):
     responds: bool = True
 
 
-def select_key(name: str, report: Report) -> SigningKey:
+def select_key(name: str, observer: Observer) -> SigningKey:
     """Return the key in the file `name`, or else the agent's key with that name. Raises NoKey or UnusableKey.
 
     Without a name, return the agent's first key, or else one in ~/.ssh.
     """
-    agent = _ask_agent(report)
+    agent = _ask_agent(observer)
     key = _named_key(name, agent) if name else _default_key(agent)
-    if name in ("", CERTIFICATE) or not parse_certificate(key.identity or AgentKey(key.public).blob):
+    if name in ("", CERTIFICATE) or not parse_certificate(key.selected_identity):
         # A user who names one certificate does not want to act under another.
-        found = [*agent.keys, *map(_public_file, [certificate_beside(key.name), *_certificate_files()])]
+        found = [*agent.keys, *map(_public_file, [key.certificate_file, *_certificate_files()])]
         key = key._replace(certificates=tuple(each.blob for each in sorted(found, key=_preference) if each.certificate))
     return key._replace(may_use_agent=key.may_use_agent and agent.responds, agent_keys=tuple(agent.keys))
 
@@ -135,7 +144,7 @@ def _named_key(name: str, agent: Agent) -> SigningKey:
             content = file.read(KEY_FILE_BYTES_MAX).lstrip()
     except OSError as error:  # a comment is often the path of the key on another machine
         if not any(name.strip() in key.names for key in agent.keys):
-            for public in (f"{path}.pub", certificate_beside(path)):
+            for public in (f"{path}.pub", _certificate_beside(path)):
                 if line := _line_in_agent(_public_file(public).blob, agent):
                     return SigningKey(path, line)
         return _key_in_agent(name, agent, f"{path}: {error.strerror}")
@@ -162,7 +171,6 @@ def _named_key(name: str, agent: Agent) -> SigningKey:
     if private := _default_file_with(identity):
         return SigningKey(private, identity=identity)
     raise UnusableKey(
-        path,
         f"{path} is a certificate, and {agent.error or 'the ssh-agent does not have its key'}; add the key with "
         f"ssh-add, or save the certificate as KEY{CERTIFICATE_FILE_SUFFIX} beside its private key",
     )
@@ -192,19 +200,19 @@ def _key_in_agent(name: str, agent: Agent, file_error: str) -> SigningKey:
     if matches and not is_ambiguous:
         return SigningKey(name, matches[0].line)
     if not agent.keys:
-        raise UnusableKey(name, f"{file_error}, and {agent.error}")
+        raise UnusableKey(f"{file_error}, and {agent.error}")
     cause = f"{name} is the comment of several keys" if matches else f"{file_error}, and no key has that name"
-    raise UnusableKey(name, f"{cause}; the ssh-agent has {', '.join(key.describe() for key in agent.keys)}")
+    raise UnusableKey(f"{cause}; the ssh-agent has {', '.join(key.describe() for key in agent.keys)}")
 
 
-def _ask_agent(report: Report) -> Agent:
+def _ask_agent(observer: Observer) -> Agent:
     """Return the keys of the agent that SSH_AUTH_SOCK names. No other agent is looked for."""
     socket = os.environ.get("SSH_AUTH_SOCK", "")
     if not socket:
         return Agent([], "there is no ssh-agent (SSH_AUTH_SOCK is not set)", responds=False)
     dead = Agent([], f"the ssh-agent at {socket} does not respond", responds=False)
     try:
-        with reporting(report, AskingAgent()):
+        with observer.during(Step.ASKING_AGENT):
             listed = subprocess.run(
                 ["ssh-add", "-L"], stdin=subprocess.DEVNULL, capture_output=True, timeout=AGENT_TIMEOUT_S, check=False
             )
@@ -231,7 +239,7 @@ def _default_certificate_file(agent: Agent) -> str:
 
     Without any, return CERTIFICATE if the agent has one that has not expired, so that members say what it lacks.
     """
-    paths = list(filter(os.path.isfile, map(certificate_beside, _default_key_files())))
+    paths = list(filter(os.path.isfile, map(_certificate_beside, _default_key_files())))
     for path in _certificate_files():
         identity = _public_file(path).blob
         if _line_in_agent(identity, agent) or _default_file_with(identity):
@@ -243,9 +251,7 @@ def _default_certificate_file(agent: Agent) -> str:
     cause = agent.error or "the ssh-agent has no certificate"
     if any(key.has_expired for key in agent.keys):
         cause = "the certificate in the ssh-agent has expired"
-    raise UnusableKey(
-        CERTIFICATE, f"{CERTIFICATE}: {cause}, and {KEY_DIRECTORY} has no id_*{CERTIFICATE_FILE_SUFFIX} for your keys"
-    )
+    raise UnusableKey(f"{CERTIFICATE}: {cause}, and {KEY_DIRECTORY} has no id_*{CERTIFICATE_FILE_SUFFIX} for your keys")
 
 
 def _default_key_files() -> list[str]:
@@ -258,7 +264,7 @@ def _certificate_files() -> list[str]:
     return _key_directory_files([name for name in _key_directory_names() if name.endswith(CERTIFICATE_FILE_SUFFIX)])
 
 
-def certificate_beside(path: str) -> str:
+def _certificate_beside(path: str) -> str:
     return path.removesuffix(".pub") + CERTIFICATE_FILE_SUFFIX
 
 

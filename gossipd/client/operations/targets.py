@@ -2,26 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Set
 from time import time
 
-from gossipd.client.blocking import Client, Member
+from gossipd.client.blocking import Member
 from gossipd.client.filters import anchored
 from gossipd.errors import GossipdError
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Set
-
 REBOOT_S = 15 * 60  # a member that left more recently than this may be rebooting, and is expected back
 ARBITRARY_VALUES = ("abcdefghijklmnopqrstuvwxyz", "0123456789", "ABCDEFGHIJKLMNOPQRSTUVWXYZ-_.,:/")
-
-
-class UnknownTargets(GossipdError):
-    """A query is signed or sent in batches, which needs the names of its targets, but a filter cannot be evaluated."""
-
-    def __init__(self, filter_error: str) -> None:
-        super().__init__(f"cannot determine which members match: {filter_error}")
-        self.filter_error = filter_error
 
 
 class Targets:
@@ -31,8 +20,7 @@ class Targets:
     never does. The targets are therefore taken from the member list before the query is sent. All lists hold names:
 
     * `nodes`: the names for the query, which cannot exclude members in any other way, or None if it needs none.
-    * `alive`: the selected members that are alive, in the order of their batches. That is the order of code points,
-      in which web10 precedes web2. Administrators rely on it, so it must not follow the order in which names are shown.
+    * `alive`: the selected members that are alive, sorted.
     * `not_alive`: the other selected members, and the `unknown_names`.
     * `expected_back`: the selected members that are not alive, except those that left long ago.
     * `unknown_names`: those of `nodes` that name no member.
@@ -45,27 +33,22 @@ class Targets:
 
     def __init__(
         self,
-        client: Client,
+        members: list[Member],
         nodes: list[str],
         tags: dict[str, str],
         *,
         excluded: Set[str] = frozenset(),
         named: Set[str] | None = None,
-        members: list[Member] | None = None,
     ) -> None:
-        """Read the member list, unless the caller has it in `members`, and leave out `excluded`. Raises ClientError."""
+        """Select among the `members`, which include the unlisted ones, and leave out `excluded`."""
         self.tags = tags
-        if members is None:
-            members = client.members(unlisted=True)
         self._members = members
         self.member_names = {member.name for member in members}
         wanted = set(nodes or self.member_names) - excluded
         members = [member for member in members if member.name in wanted]
         self.named = wanted.intersection(nodes if named is None else named)
         self.unknown_names = sorted(wanted - self.member_names)
-        self.filter_error = ""
-        if tags:
-            members, self.filter_error = _filter_by_tags(members, tags)
+        members, self.filter_error = _filter_by_tags(members, tags)
         selected = [member.name for member in members]
         self.nodes = [name for name in nodes or selected if name in wanted] if nodes or excluded else None
         self.filtered_out = sorted(self.named - {*self.unknown_names, *selected})
@@ -85,11 +68,6 @@ class Targets:
             if member.name in selected and tag not in member.tags
         }
 
-    def require_known(self) -> None:
-        """Raise UnknownTargets if there is a `filter_error`."""
-        if self.filter_error:
-            raise UnknownTargets(self.filter_error)
-
 
 def left_long_ago(member: Member) -> bool:
     """Return True if the member left more than REBOOT_S ago."""
@@ -101,19 +79,16 @@ def excludes_nobody(tag: str, expression: str, members: list[Member]) -> bool:
 
     The last condition spares a filter such as ^$|no or [^x]*, which only happens to match all members at the moment.
     """
-    from gossipd.re2.machine import Regex
-    from gossipd.re2.parser import RegexError
-
     values = {member.tags.get(tag, "") for member in members}
     try:
-        matches = Regex(anchored(expression)).search
+        matches = _matcher(expression)
         if not matches("") or not all(map(matches, values)):
             return False
         selects_untagged_by_accident = "" in values and "^$" not in expression and "[^" not in expression
         if selects_untagged_by_accident:
             return any(map(matches, ARBITRARY_VALUES))
         return all(map(matches, [*ARBITRARY_VALUES, *"".join(ARBITRARY_VALUES)]))  # each character by itself too
-    except RegexError:
+    except GossipdError:
         return False
 
 
@@ -122,13 +97,17 @@ def _filter_by_tags(members: list[Member], tags: dict[str, str]) -> tuple[list[M
 
     Such an error is not raised, because other members may be able to interpret the expression.
     """
-    from gossipd.re2.machine import Regex
-    from gossipd.re2.parser import RegexError
-
     for tag, expression in tags.items():
         try:
-            regex = Regex(anchored(expression))
-            members = [member for member in members if regex.search(member.tags.get(tag, ""))]
-        except RegexError as error:
+            matches = _matcher(expression)
+            members = [member for member in members if matches(member.tags.get(tag, ""))]
+        except GossipdError as error:
             return [], f"expression {expression!r}: {error}"
     return members, ""
+
+
+def _matcher(expression: str) -> Callable[[str], bool]:
+    """Return a test for whole values. Raises RegexError, a GossipdError, and so may the test."""
+    from gossipd.re2.machine import Regex  # it is slow to import, and many queries have no filter
+
+    return Regex(anchored(expression)).search

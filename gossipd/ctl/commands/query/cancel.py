@@ -1,10 +1,17 @@
-"""`gossipctl cancel`: ends a command that `gossipctl exec` has started."""
+"""`gossipctl cancel`: ends a command that `gossipctl exec` has started.
+
+The cancel is a signed query (model/exec_payload.py). daemon/handlers/launch/ ends the processes on each member.
+"""
 
 from __future__ import annotations
 
+from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.ctl.cli.arguments import Arguments, UsageError
-from gossipd.ctl.commands.query.command import run_query
 from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.signed_or_rolling import SignedOrRollingQuery
+from gossipd.ctl.commands.query.views import clause
+from gossipd.ctl.text.names import names_in_sentence
+from gossipd.ctl.text.output import Exit, warn
 from gossipd.model.exec_payload import cancel_payload
 from gossipd.model.handlers import EXEC_QUERY, RUN_ID_DIGITS, is_run_id
 
@@ -18,4 +25,24 @@ def run(arguments: Arguments) -> int:
             "digits; to find it, run:",
             "gossipctl running",
         )
-    return run_query(arguments, QueryOptions(arguments), EXEC_QUERY, cancel_payload(run_id), typed_payload=None)
+    _, summary = SignedOrRollingQuery(QueryOptions(arguments), EXEC_QUERY, cancel_payload(run_id)).send()
+    return _explain_cancel(summary)
+
+
+def _explain_cancel(summary: QuerySummary) -> int:
+    """Say where a cancel has ended nothing, and return its exit status. Such a member sends no output."""
+    if isinstance(summary.interruption, Exception):
+        warn(str(summary.interruption))
+    if doubtful := summary.failed + summary.no_result + summary.unknown + (summary.no_ack or []) + summary.missed:
+        warn(f"not cancelled: the command may still be running on {names_in_sentence(doubtful)}")
+        return Exit.INTERRUPTED if isinstance(summary.interruption, KeyboardInterrupt) else Exit.PARTIAL
+    if summary.not_alive:
+        warn(f"{clause(summary.not_alive, 'is', 'are')} not alive, so the command may still be running there")
+    if not summary.answered:
+        warn(
+            "no selected live member is running a command with this ID; stop a run that is between batches with Ctrl-C"
+        )
+        return Exit.NO_MATCH
+    if summary.done:
+        warn(f"note: the command was not running on {names_in_sentence(summary.done)}")
+    return Exit.OK

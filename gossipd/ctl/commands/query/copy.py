@@ -6,7 +6,6 @@ import os
 import re
 import stat
 import sys
-from functools import partial
 
 from gossipd.client.operations.copy_pieces import PieceSender
 from gossipd.client.operations.copy_script import (
@@ -17,13 +16,12 @@ from gossipd.client.operations.copy_script import (
     offer_payload,
     whole_payload,
 )
-from gossipd.client.operations.query_progress import QueryEvent, Signing, TouchNeeded
 from gossipd.client.operations.query_sender import Request
 from gossipd.ctl.cli.arguments import Arguments, UsageError
-from gossipd.ctl.commands.query.command import run_query
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.reporter import Reporter
-from gossipd.ctl.commands.query.views import View
+from gossipd.ctl.commands.query.signed_or_rolling import SignedOrRollingQuery
+from gossipd.ctl.commands.query.step_messages import StepMessages
 from gossipd.ctl.connection import connect
 from gossipd.model.handlers import EXEC_QUERY
 
@@ -58,37 +56,43 @@ def run(arguments: Arguments) -> int:
         check,
         arguments.flag("backup"),
     )
-    send = partial(run_query, arguments, options, EXEC_QUERY, typed_payload=None)
     if options.is_diff:
         if check:
             arguments.warn("note: --diff does not run the --check command")
-        return send(diff_payload(copy, arguments.flag("allow_private")))
+        return SignedOrRollingQuery(options, EXEC_QUERY, diff_payload(copy, arguments.flag("allow_private"))).run()
     if copy.needs_pieces:
-        return send(offer_payload(copy), create_sender=partial(_create_piece_sender, arguments, copy))
-    return send(whole_payload(copy))
+        return _CopyInPieces(options, copy).run()
+    return SignedOrRollingQuery(options, EXEC_QUERY, whole_payload(copy)).run()
 
 
-def _create_piece_sender(
-    arguments: Arguments, copy: Copy, request: Request, view: View, reporter: Reporter
-) -> PieceSender:
-    """Return a sender that shows its progress, and says once why a key may prompt again and again."""
-    needs_note = sys.stderr.isatty()
+class _CopyInPieces(SignedOrRollingQuery):
+    def __init__(self, options: QueryOptions, copy: Copy) -> None:
+        self._copy = copy
+        super().__init__(options, EXEC_QUERY, offer_payload(copy))
 
-    def report(event: QueryEvent) -> None:
-        nonlocal needs_note
-        may_prompt = isinstance(event, TouchNeeded) or (isinstance(event, Signing) and not event.is_in_agent)
-        if needs_note and may_prompt:
-            needs_note = False
-            reporter.progress.warn(
-                f"note: this file needs {copy.piece_count + 1} more signatures; "
+    def _create_sender(self, request: Request) -> PieceSender:
+        messages = _PieceMessages(self._reporter, self._copy.piece_count)
+        return PieceSender(lambda: connect(self._options.arguments), request, self._view, self._copy, messages)
+
+
+class _PieceMessages(StepMessages):
+    """Shows which piece is being sent, and says once why a key may prompt again and again."""
+
+    def __init__(self, reporter: Reporter, piece_count: int) -> None:
+        super().__init__(reporter)
+        self._piece_count = piece_count
+        self._needs_note = sys.stderr.isatty()
+
+    def on_piece(self, number: int) -> None:
+        self._reporter.show_activity(f"sending piece {number} of {self._piece_count}" if number else "")
+
+    def before_prompt(self) -> None:
+        if self._needs_note:
+            self._needs_note = False
+            self._reporter.progress.warn(
+                f"note: this file needs {self._piece_count + 1} more signatures; "
                 "if the key asks for its passphrase each time, load it with ssh-add first"
             )
-        reporter.report(event)
-
-    def show_piece(number: int) -> None:
-        reporter.show_activity(f"sending piece {number} of {copy.piece_count}" if number else "")
-
-    return PieceSender(lambda: connect(arguments), request, view, copy, report, show_piece)
 
 
 def _read_file(path: str) -> tuple[bytes, int]:

@@ -9,9 +9,9 @@ from gossipd.base.text import printable, to_text
 from gossipd.client.calls import BODY_BYTES_MAX
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.cli.payload import read_payload
-from gossipd.ctl.commands.query import command
 from gossipd.ctl.commands.query.input_use import InputUse, find_input_use
 from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.signed_or_rolling import SignedOrRollingQuery
 from gossipd.ctl.commands.query.stray_input import StrayInput, find_stray_input, has_piped_data, is_input_pending
 from gossipd.ctl.text.output import warn
 from gossipd.ctl.text.progress import Progress
@@ -40,7 +40,7 @@ def run(arguments: Arguments) -> int:
     if is_script_misread(to_text(script)):
         arguments.warn(f"the script {REDIRECTION_WARNING}, or use bash")
     stray = None if arguments.words == ["-"] or arguments.text("input") else _validate_standard_input(arguments, script)
-    status = command.run_query(arguments, options, EXEC_QUERY, payload, typed_payload=script)
+    status = SignedOrRollingQuery(options, EXEC_QUERY, payload, typed_payload=script).run()
     if stray is StrayInput.NONE and has_piped_data():
         arguments.warn(f"the command did not get the data that has since arrived on standard input; {INPUT_ADVICE}")
     return status

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from gossipd.base.text import display_width, printable, to_bytes, to_text
 from gossipd.client.blocking import Answer
 from gossipd.client.operations.arrivals import Arrival
@@ -21,10 +23,6 @@ from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import BOLD, RED, colored, colors_wanted
 from gossipd.ctl.text.redrawn_lines import flatten, output_text
 from gossipd.model.ranges import fold, name_order
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 MARGIN = "  "
 HEADING_LINES_MAX = 3  # on a terminal, how many lines the names above an output may fill, unless it is a failure

@@ -2,70 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterator
+
 from gossipd.base.text import display_width, printable
-from gossipd.client.operations.arrivals import Arrival
-from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.targets import Targets
-from gossipd.ctl.commands.query.summary_text import format_briefly, text_rows
-from gossipd.ctl.commands.query.views import (
-    TextView,
-    describe_failure,
-    explain_unknown,
-    printable_pieces,
-    write_pieces,
-)
+from gossipd.ctl.commands.query.views import printable_pieces
 from gossipd.ctl.text.output import BOLD, RED, colored, colors_wanted
-from gossipd.ctl.text.progress import Progress
-from gossipd.ctl.text.redrawn_lines import output_text
 from gossipd.ctl.text.short_names import shorten_names
 from gossipd.ctl.text.terminal import terminal_size
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
 
 FEW_MEMBERS_MAX = 5  # up to so many members, a terminal shows what a pipe gets,
 FEW_NAMES_WIDTH_MAX = 40  # if the list of their names is no wider than this
 NAME_SHARE = 3  # a name that takes more than a third of the width loses its domain
 GAP = "  "  # between a name and its output, and before each line of a longer output
 MEASURED_CHARACTERS_MAX = 1000  # a longer output does not fit on a line of any terminal
-
-
-class TerminalTextView(TextView):
-    """Like TextView, but unless the members are few, it prints no acknowledgements, and each name once."""
-
-    def __init__(self, progress: Progress, acks_requested: bool) -> None:
-        super().__init__(progress, acks_requested)
-        self._lines: MemberLines | None = None
-        self._shown: set[str] = set()
-
-    def expect(self, targets: Targets) -> None:
-        self._lines = lines_for(targets)
-
-    def add(self, arrival: Arrival) -> None:
-        answer = arrival.answer
-        if self._lines is None:
-            super().add(arrival)
-            return
-        output = output_text(answer.payload)
-        notes = [f"failed, {describe_failure(answer)} after {answer.duration_s or 0.0:.1f} s"] if answer.failed else []
-        notes += [f"{answer.left_out} bytes left out"] if answer.left_out else []
-        if answer.ack or (answer.node in self._shown and not output and not notes):
-            return
-        if answer.whole and not arrival.is_response:
-            self._fetched.add(answer.node)
-        self._shown.add(answer.node)
-        self._progress.print(self._lines.format(answer.node, notes, output, answer.failed))
-
-    def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        if self._lines is None:
-            super().finish(summary, duration_ms)
-            return
-        rows = text_rows(summary, self._acks_requested, self._fetched)
-        rows.pop("acked", None)  # the other rows say what has become of those members
-        text = format_briefly(rows, self._lines.columns, has_shown_failures=True)
-        write_pieces(["\n" if self._shown else "", text])
-        explain_unknown(summary)
 
 
 def lines_for(targets: Targets) -> MemberLines | None:

@@ -23,14 +23,15 @@ class QueryOptions:
     """
 
     def __init__(self, arguments: Arguments) -> None:
+        self.arguments = arguments
         self.is_exec = arguments.name in EXEC_COMMANDS
-        self.is_cancel = arguments.name == "cancel"
         self.is_signed = self.is_exec or arguments.flag("sign") or bool(arguments.text("key"))
         # A command has not run on a member without a handler, so exec must not report success for it.
         self.requires_handler = self.is_exec or arguments.flag("require_handler")
         self.ack = not arguments.flag("no_ack")
         self.tags = _read_filters(arguments)
         self.is_diff = arguments.flag("diff")
+        self.is_dry_run = arguments.flag("dry_run") and not self.is_diff
         plan = _read_plan(arguments, self.requires_handler)
         self.plan = None if self.is_diff else plan  # a comparison changes nothing, so it needs no batches or pauses
         self.key_source = "--key" if arguments.text("key") else KEY_VARIABLE

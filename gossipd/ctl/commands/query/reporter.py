@@ -9,28 +9,23 @@ from gossipd.client.operations.targets import Targets
 from gossipd.ctl.text.progress import Progress
 from gossipd.model.ranges import fold
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from gossipd.client.operations.query_progress import QueryEvent
-    from gossipd.ctl.commands.query.step_messages import StepMessages
-
 RUNNING_NAMES_MAX = 1000  # beyond this, the progress message only counts the busy members, as folding takes time
 
 
 class Reporter:
-    """Counts the answers in the message of `progress`, and has the steps of a signed or rolling query shown over it."""
+    """Counts the answers in the message of `progress`."""
 
     def __init__(self) -> None:
         self.progress = Progress(self._describe)
         self._activity = ""
         self._sender: QuerySender | None = None
-        self._names: list[str] = []  # the members of all batches
-        self._steps: StepMessages | None = None  # created at the first event, because it is slow to import
+        self.names: list[str] = []  # the members of all batches
+        self.batch_label = ""  # such as "batch 2 of 4"
 
     def watch(self, sender: QuerySender, targets: Targets) -> None:
         """From now on, describe the queries of `sender`."""
         self._sender = sender
-        self._names = targets.alive
+        self.names = targets.alive
 
     def show_activity(self, text: str) -> None:
         """Begin the message with `text`, such as "sending piece 3 of 24", and redraw it now."""
@@ -39,14 +34,6 @@ class Reporter:
         if interval_s:  # Each step restarts the timer of `progress`, so it never fires between quick steps.
             signal.raise_signal(signal.SIGALRM)
 
-    def report(self, event: QueryEvent) -> None:
-        """Show an event of the operation."""
-        if self._steps is None:
-            from gossipd.ctl.commands.query.step_messages import StepMessages
-
-            self._steps = StepMessages(self._names)
-        self._steps.show(event)
-
     def _describe(self) -> str:
         """Return the progress message, such as "12 of 50 ended, 1 failed, at work: web[13-50]"."""
         sender = self._sender
@@ -54,11 +41,11 @@ class Reporter:
             return "sending query"
         ended = len(sender.ended)
         # More members than expected may respond, if some have joined in the meantime.
-        parts = [f"{ended} of {max(len(self._names), ended)} ended" if self._names else f"{ended} ended"]
+        parts = [f"{ended} of {max(len(self.names), ended)} ended" if self.names else f"{ended} ended"]
         if self._activity:
             parts.insert(0, self._activity)
-        if self._steps and self._steps.batch_label:
-            parts.append(self._steps.batch_label)
+        if self.batch_label:
+            parts.append(self.batch_label)
         if sender.failed:
             parts.append(f"{len(sender.failed)} failed")
         if sender.fetching:

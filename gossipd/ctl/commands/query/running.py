@@ -8,8 +8,8 @@ from gossipd.base.text import printable, rfc3339, to_text
 from gossipd.client.operations.arrivals import Arrival
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.commands.query.command import run_query
 from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.signed_or_rolling import SignedOrRollingQuery
 from gossipd.ctl.commands.query.views import View, describe_failure, write_pieces
 from gossipd.ctl.text.columns import KEEP, TEXT, WHOLE
 from gossipd.ctl.text.names import names_in_sentence
@@ -25,7 +25,8 @@ TIME_FORMAT = "%b %d %H:%M"
 def run(arguments: Arguments) -> int:
     """Send the signed request, print the commands, and return the exit status."""
     view = RunningView(arguments)
-    return run_query(arguments, QueryOptions(arguments), EXEC_QUERY, LIST_PAYLOAD, typed_payload=None, own_view=view)
+    SignedOrRollingQuery(QueryOptions(arguments), EXEC_QUERY, LIST_PAYLOAD, view=view).send()
+    return view.exit_status()
 
 
 class RunningView(View):

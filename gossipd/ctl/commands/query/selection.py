@@ -7,22 +7,22 @@ from gossipd.client.operations.targets import Targets
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.query.nodes import NodeList
 from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.member_names import suggest_members
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.progress import Progress
 
 
-def select_targets(arguments: Arguments, options: QueryOptions, client: Client) -> Targets:
+def select_targets(options: QueryOptions, client: Client) -> Targets:
     """Return the selected members, with a warning for each probable mistake. Raises UsageError or ClientError."""
+    arguments = options.arguments
     members = client.members(unlisted=True)
     known = {member.name for member in members}
     included = NodeList("--node", arguments.texts("node"), known)
     excluded = NodeList("--exclude", arguments.texts("exclude"), known)
     if excluded.unmatched:  # the member that was meant would run the script
         unknown = names_in_sentence(excluded.unmatched)
-        raise UsageError(f"option --exclude: no member is named {unknown}{_suggest(excluded.unmatched, known)}")
-    targets = Targets(
-        client, included.names, options.tags, excluded=set(excluded.names), named=included.named, members=members
-    )
+        raise UsageError(f"option --exclude: no member is named {unknown}{suggest_members(excluded.unmatched, known)}")
+    targets = Targets(members, included.names, options.tags, excluded=set(excluded.names), named=included.named)
     if options.is_exec:
         _reject_untagged_members(targets)
     elif arguments.words[1:] and not arguments.has_literal_words and (included.names or excluded.names):
@@ -33,6 +33,12 @@ def select_targets(arguments: Arguments, options: QueryOptions, client: Client) 
         _warn_of_selection(arguments, options, targets, included.unmatched)
         if gaps := excluded.named - known:
             arguments.warn(f"option --exclude: no member is named {names_in_sentence(gaps)}")
+    if targets.filter_error and options.plan:
+        raise UsageError(f"option --batch: cannot determine which members match: {targets.filter_error}")
+    if targets.filter_error and options.is_signed:
+        raise UsageError(
+            f"option --tag: cannot determine which members match, and a signature names them: {targets.filter_error}"
+        )
     return targets
 
 
@@ -68,7 +74,7 @@ def _warn_of_selection(arguments: Arguments, options: QueryOptions, targets: Tar
     warning_count = len(arguments.warnings)
     arguments.validate_names(targets.unknown_names, "--node")
     is_explained = len(arguments.warnings) > warning_count
-    suggestion = _suggest(unmatched, targets.member_names) if unmatched and not is_explained else ""
+    suggestion = suggest_members(unmatched, targets.member_names) if unmatched and not is_explained else ""
     if suggestion:
         arguments.warn(f"no member is named {names_in_sentence(targets.unknown_names)}{suggestion}")
     elif targets.unknown_names and options.changes_members:
@@ -76,9 +82,3 @@ def _warn_of_selection(arguments: Arguments, options: QueryOptions, targets: Tar
     if targets.filtered_out and not targets.filter_error:
         filters = " or ".join(f"--{key}" for key in ("tag", "service") if key in arguments.values)
         arguments.warn(f"not queried, because {filters} does not match: {names_in_sentence(targets.filtered_out)}")
-
-
-def _suggest(unmatched: list[str], known: set[str]) -> str:
-    from gossipd.ctl.member_names import suggest_members
-
-    return suggest_members(unmatched, known)

@@ -1,10 +1,14 @@
-"""Tells the user why a query cannot be signed, and what to do about it."""
+"""Tells the user why a query cannot be signed and what to do about it, or which keys to try after a refusal.
+
+Like resume.py, this module may import only what the other modules had at c2ecb1ac.
+"""
 
 from __future__ import annotations
 
 import os
 from shlex import quote
 
+from gossipd.base.text import printable
 from gossipd.client.operations.signing_errors import (
     KeygenFailed,
     KeygenMissing,
@@ -14,8 +18,8 @@ from gossipd.client.operations.signing_errors import (
     SigningError,
     UnusableKey,
 )
-from gossipd.client.operations.signing_key import KEY_FILE_BYTES_MAX
-from gossipd.ctl.text.output import CommandFailed, Exit
+from gossipd.client.operations.signing_key import KEY_FILE_BYTES_MAX, SigningKey
+from gossipd.ctl.text.output import INDENT, CommandFailed, Exit, warn, write_error
 
 Advice = tuple[str, str]  # the prose, and the command that follows it or ""
 
@@ -29,6 +33,17 @@ def signing_failure(error: SigningError, key_source: str) -> CommandFailed:
         prose, command = advice
         return CommandFailed(Exit.ERROR, f"{text}; {prose}", command)
     return CommandFailed(Exit.ERROR, text)
+
+
+def list_keys(key: SigningKey) -> None:
+    """Write which key has signed a refused query, and the values that --key could have instead, if there are any."""
+    used = key.selected_identity
+    lines = [each.describe("  # ") + (" (used)" if each.blob == used else "") for each in key.agent_keys]
+    if os.path.isfile(key.certificate_file):
+        lines.append(quote(key.certificate_file))
+    if lines:
+        warn(f"signed with {key.name}; you have these keys:")
+        write_error("".join(f"{INDENT}--key {printable(line)}\n" for line in lines))
 
 
 def _advice(error: SigningError) -> Advice | None:

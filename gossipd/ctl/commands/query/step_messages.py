@@ -3,33 +3,10 @@
 from __future__ import annotations
 
 from gossipd.base.text import format_duration, printable
-from gossipd.client.operations.query_progress import (
-    AskingAgent,
-    AwaitingFirstChecks,
-    BatchStarted,
-    DownFirst,
-    LastInstances,
-    MembersLeftOut,
-    Notice,
-    Obstacle,
-    OtherRuns,
-    OwnNodeEarly,
-    OwnNodeLast,
-    Pausing,
-    Polled,
-    QueryEvent,
-    Reconnecting,
-    Rejoining,
-    ServicesIgnored,
-    SignatureAged,
-    Signing,
-    Step,
-    StepEnded,
-    TouchNeeded,
-    Unready,
-    Waiting,
-)
+from gossipd.client.blocking import RollingRun
+from gossipd.client.operations.query_progress import Observer, Obstacle, Step, Unready
 from gossipd.client.operations.readiness import SETTLE_S
+from gossipd.ctl.commands.query.reporter import Reporter
 from gossipd.ctl.commands.query.views import clause
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import warn
@@ -41,106 +18,106 @@ from gossipd.model.services.tags import Announcement, describe_reason
 NAME_WIDTH = 20  # a longer name would push the reason for a wait off the progress line
 
 _STATUS_PHRASES = {"failed": "it has failed", "left": "it has left the cluster"}
+_STEPS = {
+    Step.ASKING_AGENT: "waiting for the ssh-agent",
+    Step.SIGNING_WITH_AGENT: "waiting for the ssh-agent to sign; it may need a touch or a confirmation",
+    Step.AWAITING_FIRST_CHECKS: "waiting for the first checks of services",
+    Step.RECONNECTING: "waiting for the daemon to restart",
+    Step.REJOINING: "waiting for the restarted daemon to find the members",
+}
 
 
-class StepMessages:
-    """Shows the events of one query, whose members are `names`. `batch_label` is like "batch 2 of 4", or ""."""
+class StepMessages(Observer):
+    """Shows the steps of one query over the progress message of its `reporter`."""
 
-    def __init__(self, names: list[str]) -> None:
-        self._short_names = shorten_names(map(printable, names), NAME_WIDTH)
-        self._open_steps: list[Progress] = []
-        self._poll: Polled | None = None  # the latest one of the current wait
-        self.batch_label = ""
+    def __init__(self, reporter: Reporter) -> None:
+        self._reporter = reporter
+        self._short_names = shorten_names(map(printable, reporter.names), NAME_WIDTH)
+        self._unready: list[Unready] | None = None  # from the latest poll of the current wait
 
-    def show(self, event: QueryEvent) -> None:
-        if isinstance(event, BatchStarted):
-            self.batch_label = f"batch {event.number} of {event.total}"
-        elif isinstance(event, Polled):
-            self._poll = event
-        elif isinstance(event, StepEnded):
-            self._open_steps.pop().__exit__()
-        elif isinstance(event, Step):
-            self._begin(event)
-        else:
-            with Progress(None):
-                warn(describe_notice(event))
+    def during(self, step: Step) -> Progress:
+        if step is Step.SIGNING_WITH_FILE:  # ssh-keygen needs the line. An agent prompts elsewhere, if at all.
+            self.before_prompt()
+            return Progress(None)
+        return Progress(lambda: _STEPS[step])
 
-    def _begin(self, step: Step) -> None:
-        if isinstance(step, Waiting):
-            self._poll = None
-        # An agent prompts elsewhere, if at all. For a key file, ssh-keygen needs the line for its own prompts.
-        may_prompt = isinstance(step, Signing) and not step.is_in_agent
-        self._open_steps.append(Progress(None if may_prompt else lambda: self.describe(step)).__enter__())
+    def before_prompt(self) -> None:
+        """Prepare the user for a key that may ask for a passphrase or a touch. A single prompt needs no note."""
 
-    def describe(self, step: Step) -> str:
-        """Return the progress message for a step that is under way."""
-        match step:
-            case Waiting():
-                return self._describe_wait(step)
-            case Pausing():
-                return f"pausing for {format_duration(step.pause_s)} after {self.batch_label}"
-            case AskingAgent():
-                return "waiting for the ssh-agent"
-            case Signing():
-                return "waiting for the ssh-agent to sign; it may need a touch or a confirmation"
-            case AwaitingFirstChecks():
-                return "waiting for the first checks of services"
-            case Reconnecting():
-                return "waiting for the daemon to restart"
-            case Rejoining():
-                return "waiting for the restarted daemon to find the members"
+    def during_pause(self, pause_s: float) -> Progress:
+        return Progress(lambda: f"pausing for {format_duration(pause_s)} after {self._reporter.batch_label}")
 
-    def _describe_wait(self, step: Waiting) -> str:
-        poll = self._poll
-        if poll is not None and poll.unready:
-            first = poll.unready[0]
+    def during_wait(self, batch: list[str] | None, wait_s: float) -> Progress:
+        self._unready = None
+        return Progress(lambda: self._describe_wait(batch, wait_s))
+
+    def _describe_wait(self, batch: list[str] | None, wait_s: float) -> str:
+        if self._unready:
+            first, *others = self._unready
             name = self._short_names[printable(first.node)]
-            others = f" and {len(poll.unready) - 1} more" if len(poll.unready) > 1 else ""
-            return printable(f"{name}{others}: {describe_unready(first)}; waiting up to {format_duration(step.wait_s)}")
-        members = "all members" if step.batch is None else printable(fold(step.batch))
-        return f"polling {members}" if poll is None else f"up, and settling for {SETTLE_S:g} s: {members}"
+            more = f" and {len(others)} more" if others else ""
+            return printable(f"{name}{more}: {describe_unready(first)}; waiting up to {format_duration(wait_s)}")
+        members = "all members" if batch is None else printable(fold(batch))
+        return f"polling {members}" if self._unready is None else f"up, and settling for {SETTLE_S:g} s: {members}"
 
+    def on_batch(self, number: int, total: int) -> None:
+        self._reporter.batch_label = f"batch {number} of {total}"
 
-def describe_notice(notice: Notice) -> str:
-    """Return the warning for something that does not stop the query."""
-    match notice:
-        case OwnNodeLast():
-            return (
-                f"note: {notice.name} comes last, because this command runs through it. If the script shuts it down, "
+    def on_poll(self, unready: list[Unready]) -> None:
+        self._unready = unready
+
+    def on_own_node(self, name: str, is_last: bool) -> None:
+        if is_last:
+            _warn(
+                f"note: {name} comes last, because this command runs through it. If the script shuts it down, "
                 "this command cannot verify that it comes back"
             )
-        case OwnNodeEarly():
-            return (
-                f"note: this command runs through {notice.name}, which does not come last. If the script shuts it "
+        else:
+            _warn(
+                f"note: this command runs through {name}, which does not come last. If the script shuts it "
                 "down, the run ends there"
             )
-        case DownFirst():
-            return (
-                f"note: members with a service down go first: {_list_instances(notice.members)}. The run goes on only "
-                "if that service comes up, unless you add --force"
-            )
-        case LastInstances():
-            needed = ", ".join(sorted({service for member in notice.members for service in member.needed}))
-            return (
-                f"warning: only {clause([member.node for member in notice.members], 'has', 'have')} {needed} up, "
-                "so the run waits for another instance before it starts, unless you add --force"
-            )
-        case MembersLeftOut():
-            return f"warning: {clause(notice.names, 'is', 'are')} not alive, and will be left out"
-        case ServicesIgnored():
-            return f"warning: --wait ignores services that are not up now: {_list_instances(notice.members)}"
-        case OtherRuns():
-            first, *later = notice.runs
-            more = f", and {len(later)} more since then" if later else ""
-            return (
-                f"warning: another rolling run of {notice.name} is under way: "
-                f"{first.label or 'someone'} started it on {first.node} {format_duration(first.age_s)} ago{more}. "
-                "Together, the runs may take out more members than one batch"
-            )
-        case TouchNeeded():
-            return notice.prompt
-        case SignatureAged():
-            return "the signature has expired, or nearly so, while it was being made"
+
+    def on_down_first(self, members: dict[str, list[str]]) -> None:
+        _warn(
+            f"note: members with a service down go first: {_list_instances(members)}. The run goes on only "
+            "if that service comes up, unless you add --force"
+        )
+
+    def on_last_instances(self, members: list[Unready]) -> None:
+        needed = ", ".join(sorted({service for member in members for service in member.needed}))
+        _warn(
+            f"warning: only {clause([member.node for member in members], 'has', 'have')} {needed} up, "
+            "so the run waits for another instance before it starts, unless you add --force"
+        )
+
+    def on_members_left_out(self, names: list[str]) -> None:
+        _warn(f"warning: {clause(names, 'is', 'are')} not alive, and will be left out")
+
+    def on_services_ignored(self, members: dict[str, list[str]]) -> None:
+        _warn(f"warning: --wait ignores services that are not up now: {_list_instances(members)}")
+
+    def on_other_runs(self, name: str, runs: list[RollingRun]) -> None:
+        first, *later = runs
+        more = f", and {len(later)} more since then" if later else ""
+        _warn(
+            f"warning: another rolling run of {name} is under way: "
+            f"{first.label or 'someone'} started it on {first.node} {format_duration(first.age_s)} ago{more}. "
+            "Together, the runs may take out more members than one batch"
+        )
+
+    def on_touch_needed(self, prompt: str) -> None:
+        self.before_prompt()
+        _warn(prompt)
+
+    def on_signature_aged(self) -> None:
+        _warn("the signature has expired, or nearly so, while it was being made")
+
+
+def _warn(text: str) -> None:
+    """Write a warning, for which the progress message gives way."""
+    with Progress(None):
+        warn(text)
 
 
 def _list_instances(members: dict[str, list[str]]) -> str:

@@ -6,6 +6,8 @@ names would run its script again, so the members on which something may have gon
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from gossipd.base.text import display_width, printable
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.ctl.text.names import names_in_lines
@@ -13,11 +15,7 @@ from gossipd.ctl.text.output import INDENT
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.model.ranges import fold
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    Rows = Mapping[str, list[str] | None]  # the names for each label, or None if they are unknown
+Rows = Mapping[str, list[str] | None]  # the names for each label, or None if they are unknown
 
 LABEL_WIDTH_MIN = 8  # the minimum width of the first column
 RANGES_LABEL_WIDTH = len("unsupported")  # the width of that column if the names are folded

@@ -1,8 +1,9 @@
-"""What all ways of showing a query's answers have in common, and the default one: lines of text."""
+"""What all ways of showing a query's answers have in common."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable, Iterator
 
 from gossipd.base.text import printable
 from gossipd.client.blocking import Answer
@@ -11,16 +12,9 @@ from gossipd.client.operations.outputs import FAILURES_MAX_S, HELD_BYTES_MAX, KE
 from gossipd.client.operations.query_sender import QuerySender
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.targets import Targets
-from gossipd.ctl.commands.query.summary_text import format_with_names, text_rows
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import Exit, warn, warn_verbatim
-from gossipd.ctl.text.progress import Progress
-from gossipd.ctl.text.redrawn_lines import output_text
 from gossipd.ctl.text.stdout import is_output_lost
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 PIECE_CHARACTERS = 1 << 13  # how much of an output is escaped and indented at a time
 
@@ -62,25 +56,6 @@ class View(Receiver):
         """Warn of the outputs whose beginning is missing."""
         for reason, names in self._incomplete.items():
             warn_verbatim(printable(f"output of {names_in_sentence(names)} is incomplete: {reason}"))
-
-
-class TextView(View):
-    """Prints each acknowledgement, response and result as it arrives."""
-
-    def __init__(self, progress: Progress, acks_requested: bool) -> None:
-        super().__init__()
-        self._progress = progress
-        self._acks_requested = acks_requested
-        self._fetched: set[str] = set()  # the members whose long output has been shown as an answer
-
-    def add(self, arrival: Arrival) -> None:
-        if arrival.answer.whole and not arrival.is_response:
-            self._fetched.add(arrival.answer.node)
-        self._progress.print(_answer_text(arrival.answer))
-
-    def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        write_pieces(["\n", format_with_names(text_rows(summary, self._acks_requested, self._fetched))])
-        explain_unknown(summary)
 
 
 def write_pieces(pieces: Iterable[str]) -> None:
@@ -153,27 +128,3 @@ def describe_failure(answer: Answer) -> str:
 
 def describe_left_out(answer: Answer) -> str:
     return f"[{answer.left_out} bytes left out]"
-
-
-def _answer_text(answer: Answer) -> Iterator[str]:
-    """Format an acknowledgement, response or result, with further payload lines indented under the first."""
-    name = printable(answer.node)
-    if answer.ack:
-        yield f"ack     {name}\n"
-        return
-    if answer.whole:
-        label = "answer"
-    elif answer.failed:
-        label = "failed"
-    else:
-        label = "done"
-    text = output_text(answer.payload)
-    if answer.left_out:
-        text = f"{describe_left_out(answer)}\n{text}"
-    first_line = text.partition("\n")[0]
-    first = "".join(printable_pieces(first_line, margin=""))
-    if answer.failed:
-        first = f"{describe_failure(answer)} after {answer.duration_s or 0.0:.1f} s: {first}".removesuffix(": ")
-    yield f"{label:6}  {name}  {first}".rstrip()
-    yield from printable_pieces(text[len(first_line) :], margin=" " * (len(name) + 10))
-    yield "\n"

@@ -11,7 +11,7 @@ from gossipd.client.operations import query_sender, targets
 from gossipd.client.operations.plan import Plan
 from gossipd.client.operations.query_sender import QuerySender, Request
 from gossipd.client.operations.query_summary import QuerySummary
-from gossipd.client.operations.targets import Targets, UnknownTargets
+from gossipd.client.operations.targets import Targets
 from tests.support.virtual_cluster import ClusterClient, virtual_cluster
 from tests.unit.client.operations.queries import WEB_SERVERS, Caller, groups
 
@@ -28,7 +28,9 @@ def caller(cluster):
 
 def test_the_targets_are_the_named_members_that_match_all_tags(cluster):
     cluster.machines["web2"].listed_status = "failed"
-    found = Targets(cluster.connect(), ["web2", "web1", "lb", "web9"], {"role": "w.*", "service:web": "80"})
+    found = Targets(
+        cluster.connect().members(unlisted=True), ["web2", "web1", "lb", "web9"], {"role": "w.*", "service:web": "80"}
+    )
     assert (found.alive, found.not_alive, found.expected_back) == (["web1"], ["web2", "web9"], ["web2"])
     assert (found.unknown_names, found.filtered_out, found.filter_error) == (["web9"], ["lb"], "")
     assert found.member_names == {"lb", "web1", "web2", "web3"}
@@ -38,25 +40,25 @@ def test_the_targets_are_the_named_members_that_match_all_tags(cluster):
 def test_a_member_that_matches_only_one_of_the_tags_is_no_target(cluster, name, tags):
     cluster.add("both", {"role": "web", "zone": "a"})
     cluster.add(name, tags)
-    assert Targets(cluster.connect(), [], {"role": "web", "zone": "a"}).alive == ["both"]
+    assert Targets(cluster.connect().members(unlisted=True), [], {"role": "web", "zone": "a"}).alive == ["both"]
 
 
 def test_unknown_and_excluded_names_are_sorted(cluster):
     for name in "abcdef":
         cluster.add(name, {})
-    found = Targets(cluster.connect(), list("zyxwvufedcba"), WEB_SERVERS)
+    found = Targets(cluster.connect().members(unlisted=True), list("zyxwvufedcba"), WEB_SERVERS)
     assert (found.unknown_names, found.filtered_out) == (list("uvwxyz"), list("abcdef"))
 
 
 @pytest.mark.parametrize(("expression", "alive"), [("we", []), ("", ["lb"]), ("db|web", ["web1", "web2", "web3"])])
 def test_an_expression_matches_a_whole_value_and_a_missing_tag_is_empty(cluster, expression, alive):
-    assert Targets(cluster.connect(), [], {"role": expression}).alive == alive
+    assert Targets(cluster.connect().members(unlisted=True), [], {"role": expression}).alive == alive
 
 
 @pytest.mark.parametrize(("status", "is_alive"), [("suspect", True), ("leaving", False), ("left", False)])
 def test_a_suspect_is_a_live_target_but_a_member_that_leaves_is_not(cluster, status, is_alive):
     cluster.machines["web2"].listed_status = status
-    found = Targets(cluster.connect(), ["web2"], {})
+    found = Targets(cluster.connect().members(unlisted=True), ["web2"], {})
     assert (found.alive, found.not_alive) == ((["web2"], []) if is_alive else ([], ["web2"]))
 
 
@@ -68,15 +70,14 @@ def test_a_member_that_left_more_than_a_quarter_of_an_hour_ago_is_not_expected(m
     monkeypatch.setattr(targets, "time", lambda: 1000)
     member = Member({"Name": "a", "Status": status})
     member.since = since
-    found = Targets(SimpleNamespace(members=lambda unlisted: [member] if unlisted else []), [], {})
+    found = Targets([member], [], {})
     assert found.expected_back == (["a"] if is_expected else [])
 
 
 @pytest.mark.parametrize("options", [{"plan": Plan(1)}, {"is_signed": True}])
 def test_a_query_that_needs_the_names_of_its_targets_is_not_sent_without_them(caller, cluster, options):
-    with pytest.raises(UnknownTargets) as raised:
-        caller.run(tags={"role": "("}, **options)
-    assert cluster.sent == [] and raised.value.filter_error.startswith("expression '(': ")
+    caller.run(tags={"role": "("}, **options)
+    assert cluster.sent == [] and caller.targets.filter_error.startswith("expression '(': ")
 
 
 @pytest.mark.parametrize(
@@ -202,7 +203,7 @@ def test_any_sign_of_life_puts_a_member_into_exactly_one_group(caller, cluster, 
 def test_a_rolling_run_does_not_miss_a_member_that_left_long_ago():
     members = [Member({"Name": status, "Status": status, "Since": 0.0}) for status in ("failed", "left")]
     summary = QuerySummary()
-    summary.add_not_alive(Targets(SimpleNamespace(members=lambda unlisted: members), [], {}), is_rolling=True)
+    summary.add_not_alive(Targets(members, [], {}), is_rolling=True)
     assert groups(summary) == {"not_alive": ["failed", "left"], "missed": ["failed"]}
 
 

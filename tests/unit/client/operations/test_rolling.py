@@ -8,21 +8,9 @@ import pytest
 
 from gossipd.client.blocking import ConnectionLost
 from gossipd.client.operations.plan import Plan
-from gossipd.client.operations.query_progress import (
-    DownFirst,
-    LastInstances,
-    MembersLeftOut,
-    Obstacle,
-    OtherRuns,
-    OwnNodeEarly,
-    OwnNodeLast,
-    Polled,
-    Reconnecting,
-    Rejoining,
-    ServicesIgnored,
-    Unready,
-)
+from gossipd.client.operations.query_progress import Obstacle, Step, Unready
 from gossipd.client.operations.readiness import SETTLE_S, UP_EXPRESSION
+from gossipd.client.operations.rolling_order import divide
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.messages import QueryMessage, encode_query
 from gossipd.core.serf.queries.filters import encode_filters
@@ -81,24 +69,24 @@ def test_batches_follow_the_code_points_of_the_names_however_they_were_given(cal
     ],
 )
 def test_a_percentage_is_rounded_up(plan, batches):
-    assert plan.batches(list("abcde")) == [list(batch) for batch in batches.split()]
+    assert divide(plan, list("abcde"), (), None) == [list(batch) for batch in batches.split()]
 
 
 def test_the_last_member_counts_towards_a_percentage():
-    assert Plan(50, is_percentage=True).batches(list("abcde"), last="a") == [list("bcd"), ["e"], ["a"]]
-    assert Plan(1, is_percentage=True).batches(list("a" * 101))[0] == ["a", "a"]
+    assert divide(Plan(50, is_percentage=True), list("abcde"), (), last="a") == [list("bcd"), ["e"], ["a"]]
+    assert divide(Plan(1, is_percentage=True), list("a" * 101), (), None)[0] == ["a", "a"]
 
 
 @pytest.mark.parametrize("pace", [{"pause_s": 0}, {"wait_s": 0}])
 def test_in_a_paced_run_the_own_node_comes_last_and_alone(caller, cluster, pace):
     caller.run(Plan(2, **pace))
     assert cluster.batches() == [["web1", "web2"], ["web3"], ["lb"]]
-    assert caller.reported(OwnNodeLast) == [OwnNodeLast("lb")]
+    assert caller.reported("on_own_node") == [("lb", True)]
 
 
 def test_in_a_run_that_is_not_paced_the_own_node_keeps_its_place(caller, cluster):
     caller.run(Plan(2))
-    assert (cluster.batches(), caller.reported(OwnNodeLast)) == ([["lb", "web1"], ["web2", "web3"]], [])
+    assert (cluster.batches(), caller.reported("on_own_node")) == ([["lb", "web1"], ["web2", "web3"]], [])
 
 
 @pytest.mark.parametrize(
@@ -127,11 +115,11 @@ def test_a_run_without_live_targets_is_not_announced(caller, cluster):
     assert cluster.announcements == []
 
 
-@pytest.mark.parametrize(("wait_s", "notices"), [(10, [MembersLeftOut(["web2"])]), (None, [])])
+@pytest.mark.parametrize(("wait_s", "notices"), [(10, [(["web2"],)]), (None, [])])
 def test_a_paced_run_reports_the_members_that_are_not_alive_at_the_start(roll, caller, cluster, wait_s, notices):
     cluster.machines["web2"].listed_status = "failed"
     assert (roll(wait_s=wait_s).missed, cluster.batches()) == (["web2"], [["web1"], ["web3"]])
-    assert caller.reported(MembersLeftOut) == notices
+    assert caller.reported("on_members_left_out") == notices
 
 
 def test_a_pause_separates_the_batches_and_does_not_follow_the_last(roll, cluster):
@@ -145,7 +133,7 @@ def test_a_pause_separates_the_batches_and_does_not_follow_the_last(roll, cluste
 @pytest.mark.parametrize("pace", [{"wait_s": 60}, {"pause_s": 20}, {"pause_s": 4}], ids=str)
 def test_the_run_outlasts_a_restart_of_the_daemon_and_is_announced_again(roll, caller, cluster, pace):
     cluster.restart_daemon(after_s=3, down_s=8)
-    assert groups(roll(**pace)) == SUCCESS and len(caller.reported(Reconnecting)) > 0
+    assert groups(roll(**pace)) == SUCCESS and len(caller.steps(Step.RECONNECTING)) > 0
     assert [round(moment) for moment in cluster.announcements] == [0, 11]
     assert cluster.sent[1].at >= 11 + (SETTLE_S if "wait_s" in pace else 0)
 
@@ -156,7 +144,7 @@ def test_a_restarted_daemon_gets_ten_seconds_to_find_the_next_batch(roll, caller
     cluster.set_status("web2", "failed", after_s=3, lag_s=0)
     cluster.set_status("web2", "alive", after_s=found_after_s, lag_s=0)
     roll(pause_s=5)
-    assert (round(cluster.sent[1].at), len(caller.reported(Rejoining))) == (sent_at, 1)
+    assert (round(cluster.sent[1].at), len(caller.steps(Step.REJOINING))) == (sent_at, 1)
 
 
 def test_a_restarted_daemon_has_to_find_the_whole_next_batch_and_no_other_member(caller, cluster):
@@ -200,7 +188,9 @@ def test_other_runs_are_reported_once(roll, caller, cluster):
     cluster.other_runs = [{"Node": "web2", "Label": "alice", "AgeS": 190.0}]
     cluster.restart_daemon(after_s=1, down_s=1)
     roll(pause_s=5)
-    assert [(name, [run.label for run in runs]) for name, runs in caller.reported(OtherRuns)] == [("deploy", ["alice"])]
+    assert [(name, [run.label for run in runs]) for name, runs in caller.reported("on_other_runs")] == [
+        ("deploy", ["alice"])
+    ]
 
 
 def test_a_run_works_through_an_earlier_daemon_and_is_announced_once_that_is_upgraded(roll, cluster):
@@ -215,7 +205,7 @@ def test_a_run_works_through_an_earlier_daemon_and_is_announced_once_that_is_upg
 def test_an_uneventful_run_reports_no_notices(roll, caller, cluster, is_earlier_version):
     cluster.is_earlier_version = is_earlier_version
     roll(pause_s=0)
-    assert caller.reported(OwnNodeLast | MembersLeftOut | OtherRuns | Rejoining) == []
+    assert caller.reported("on_own_node", "on_members_left_out", "on_other_runs") == caller.steps(Step.REJOINING) == []
 
 
 def test_a_run_is_not_announced_to_the_agent_of_serf(roll, cluster, monkeypatch):
@@ -229,7 +219,7 @@ def test_a_run_is_not_announced_to_the_agent_of_serf(roll, cluster, monkeypatch)
 @pytest.mark.parametrize("wait_s", [0, 60])
 def test_healthy_members_cost_only_the_settling_time_even_if_the_wait_is_shorter(roll, caller, cluster, wait_s):
     summary = roll(wait_s=wait_s)
-    assert (groups(summary), summary.is_wait_over, caller.reported(ServicesIgnored)) == (SUCCESS, False, [])
+    assert (groups(summary), summary.is_wait_over, caller.reported("on_services_ignored")) == (SUCCESS, False, [])
     assert cluster.now == pytest.approx(3 * 6.1)
 
 
@@ -265,7 +255,7 @@ def test_a_service_that_breaks_after_the_script_has_returned_stops_the_run(roll,
     summary = roll(wait_s=10)
     not_back = [Unready("web1", Obstacle.SERVICES_NOT_UP, not_up=(("web", announced),))]
     assert groups(summary) == {"done": ["web1"], "not_asked": ["web2", "web3"], "not_back": not_back}
-    assert summary.is_wait_over and caller.reported(Polled)[-1].unready == not_back
+    assert summary.is_wait_over and caller.reported("on_poll")[-1] == (not_back,)
 
 
 def test_services_are_pinged_and_reported_in_alphabetical_order(caller, cluster):
@@ -337,14 +327,14 @@ def test_services_that_were_not_up_before_do_not_count_but_are_reported(roll, ca
     cluster.add("web2", {"role": "web", WEB: "80", "service:db": "5432:down:refused", "service:new": "1:down:starting"})
     cluster.add("web3", {"role": "web", "service:db": "5432:drained"})
     assert groups(roll(wait_s=60)) == SUCCESS and cluster.sent[0].at == SETTLE_S
-    assert caller.reported(ServicesIgnored) == [ServicesIgnored({"db": ["web2", "web3"], "new": ["web2"]})]
+    assert caller.reported("on_services_ignored") == [({"db": ["web2", "web3"], "new": ["web2"]},)]
 
 
 @pytest.mark.parametrize("value", ["80:drained", "80:down:refused"])
 def test_only_a_service_that_has_not_been_checked_yet_delays_the_start(roll, caller, cluster, value):
     cluster.add("web2", {"role": "web", WEB: value})
     assert groups(roll(wait_s=1, is_forced=True)) == SUCCESS and cluster.sent[0].at == 0
-    assert caller.reported(ServicesIgnored) == [ServicesIgnored({"web": ["web2"]})]
+    assert caller.reported("on_services_ignored") == [({"web": ["web2"]},)]
 
 
 def test_the_run_starts_as_soon_as_the_first_checks_have_ended(roll, cluster):
@@ -440,7 +430,7 @@ def test_a_member_whose_service_is_down_goes_first_alone_and_must_come_back(call
     cluster.script = lambda name: cluster.set_tag(name, WEB, after, lag_s=0)
     summary = caller.run(Plan(size, wait_s=10), tags=WEB_SERVERS)
     assert (cluster.batches(), obstacles(summary)) == ([["web3"]], {"web3": Obstacle.SERVICES_NOT_UP})
-    assert (summary.not_asked, caller.reported(DownFirst)) == (["web1", "web2"], [DownFirst({"web": ["web3"]})])
+    assert (summary.not_asked, caller.reported("on_down_first")) == (["web1", "web2"], [({"web": ["web3"]},)])
 
 
 @pytest.mark.parametrize(("down", "order"), [("23", "231"), ("123", "123")])
@@ -475,7 +465,8 @@ def test_the_own_node_with_a_service_down_precedes_the_healthy_members(caller, c
     cluster.add("web3", DOWN)
     cluster.script = lambda name: cluster.set_tag(name, WEB, "80")
     caller.run(Plan(2, wait_s=5))
-    assert cluster.batches() == [["web3"], ["lb"], ["web1", "web2"]] and caller.reported(OwnNodeEarly)
+    assert cluster.batches() == [["web3"], ["lb"], ["web1", "web2"]]
+    assert caller.reported("on_own_node") == [("lb", False)]
 
 
 @pytest.mark.parametrize(("tags", "status"), [(DOWN, "alive"), (DRAINED, "alive"), ({WEB: "80"}, "failed")])
@@ -485,7 +476,7 @@ def test_the_last_instances_get_no_script_until_another_one_is_up(caller, cluste
     names = ["web2", "web3"]
     held = [Unready(name, Obstacle.LAST_INSTANCE, needed=("web",)) for name in names]
     assert (caller.run(Plan(2, wait_s=5), nodes=names).not_back, cluster.sent) == (held, [])
-    assert caller.reported(LastInstances) == [LastInstances(held)]
+    assert caller.reported("on_last_instances") == [(held,)]
     for plan in (Plan(1, wait_s=5), Plan(3, wait_s=5), Plan(100, is_percentage=True, wait_s=5)):
         assert groups(caller.run(plan, nodes=names)) == {"done": names}
     cluster.after(3, lambda: cluster.add("web1", {WEB: "80"}))

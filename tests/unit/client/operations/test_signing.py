@@ -16,7 +16,7 @@ from gossipd.client.blocking import ClientError
 from gossipd.client.calls import BODY_BYTES_MAX
 from gossipd.client.operations import readiness, rolling, signing, signing_key
 from gossipd.client.operations.plan import Plan
-from gossipd.client.operations.query_progress import Polled, SignatureAged, Signing, TouchNeeded
+from gossipd.client.operations.query_progress import Observer, Step
 from gossipd.client.operations.signing_errors import (
     KeygenFailed,
     KeygenMissing,
@@ -72,7 +72,7 @@ def ssh_add(tmp_path, monkeypatch):
 
 
 def key_for(path=""):
-    return select_key(str(path), lambda event: None)
+    return select_key(str(path), Observer())
 
 
 def statements(cluster):
@@ -85,6 +85,7 @@ PROGRAM = """
 import json, sys
 from gossipd.client.operations import readiness
 from gossipd.client.operations.arrivals import Receiver
+from gossipd.client.operations.query_progress import Observer
 from gossipd.client.operations.query_sender import QuerySender, Request
 from gossipd.client.operations.rolling import Plan, run_in_batches
 from gossipd.client.operations.targets import Targets
@@ -101,8 +102,8 @@ class Statuses(Receiver):
         statuses[arrival.answer.node] = arrival.answer.status
 
 with QuerySender(cluster.connect, Request("exec", b"reboot", is_signed=True), Statuses()) as sender:
-    targets = Targets(sender.client, [], {"role": "web"})
-    summary = run_in_batches(sender, targets, Plan(1, wait_s=60), lambda event: None)
+    targets = Targets(sender.client.members(unlisted=True), [], {"role": "web"})
+    summary = run_in_batches(sender, targets, Plan(1, wait_s=60), Observer())
 assert not [name for name in sys.modules if name.startswith("gossipd.ctl")]
 print(json.dumps([summary.done, statuses, cluster.sent[1].signature.decode()]))
 """
@@ -118,14 +119,15 @@ def test_a_program_does_a_signed_rolling_run_with_waiting_without_gossipctl_and_
 
 def test_a_signed_rolling_run_reports_each_step_and_its_end(caller, cluster):
     summary = caller.run(Plan(2, pause_s=5, wait_s=60), tags=WEB_SERVERS, is_signed=True)
+    assert cluster.batches() == [["web1", "web2"], ["web3"]]
     assert groups(summary) == {"done": ["web1", "web2", "web3"]}
-    assert [(type(event).__name__, *event) for event in caller.events if not isinstance(event, Polled)] == [
-        *[("AwaitingFirstChecks",), ("StepEnded",), ("Signing", False), ("StepEnded",)],
-        *[("Waiting", None, 60), ("StepEnded",), ("BatchStarted", 1, 2, ["web1", "web2"])],
-        *[("Pausing", 5), ("StepEnded",), ("Waiting", ["web1", "web2"], 60), ("StepEnded",)],
-        *[("Waiting", None, 60), ("StepEnded",), ("BatchStarted", 2, 2, ["web3"])],
-        *[("Pausing", 5), ("StepEnded",), ("Waiting", ["web3"], 60), ("StepEnded",)],
-        *[("Waiting", None, 60), ("StepEnded",)],
+    assert [event for event in caller.events if event[0] != "on_poll"] == [
+        *[("during", Step.AWAITING_FIRST_CHECKS), ("ended",), ("during", Step.SIGNING_WITH_FILE), ("ended",)],
+        *[("during_wait", None, 60), ("ended",), ("on_batch", 1, 2)],
+        *[("during_pause", 5), ("ended",), ("during_wait", ["web1", "web2"], 60), ("ended",)],
+        *[("during_wait", None, 60), ("ended",), ("on_batch", 2, 2)],
+        *[("during_pause", 5), ("ended",), ("during_wait", ["web3"], 60), ("ended",)],
+        *[("during_wait", None, 60), ("ended",)],
     ]
 
 
@@ -177,7 +179,7 @@ def test_the_limit_on_the_size_includes_the_signature(caller, cluster):
     caller.run(payload=bytes(room), is_signed=True)
     with pytest.raises(SignedQueryTooLarge) as raised:
         caller.run(payload=bytes(room + 1), is_signed=True)
-    assert (raised.value.payload_bytes, raised.value.signature_bytes) == (room + 1, BODY_BYTES_MAX - room)
+    assert f"({room + 1} bytes) and its signature ({BODY_BYTES_MAX - room} bytes)" in str(raised.value)
 
 
 def test_an_earlier_daemon_is_sent_nothing(caller, cluster):
@@ -210,8 +212,8 @@ def test_a_signature_that_ages_during_a_wait_is_renewed_and_the_members_are_poll
     cluster.set_status("web2", "alive", after_s=3500)
     caller.run(Plan(3, wait_s=7200), tags=WEB_SERVERS, is_signed=True)
     assert statements(cluster)[0]["signed"] - EPOCH == int(cluster.sent[0].at)
-    steps = [type(event).__name__ for event in caller.events]
-    assert [step for step in steps if step in ("Signing", "Waiting")][:4] == ["Signing", "Waiting"] * 2
+    steps = ["Signing" if event == ("during", Step.SIGNING_WITH_FILE) else event[0] for event in caller.events]
+    assert [step for step in steps if step in ("Signing", "during_wait")][:4] == ["Signing", "during_wait"] * 2
 
 
 def delay_prompts(monkeypatch, cluster, delays_s):
@@ -225,7 +227,7 @@ def delay_prompts(monkeypatch, cluster, delays_s):
 def test_a_signature_that_has_lost_half_of_its_time_at_the_prompt_is_made_again(caller, cluster, monkeypatch):
     delay_prompts(monkeypatch, cluster, [150, 150, 149])
     caller.run(is_signed=True)
-    assert (statements(cluster)[0]["signed"] - EPOCH, len(caller.reported(SignatureAged))) == (300, 2)
+    assert (statements(cluster)[0]["signed"] - EPOCH, len(caller.reported("on_signature_aged"))) == (300, 2)
 
 
 def test_after_three_slow_prompts_nothing_is_sent(caller, cluster, monkeypatch):
@@ -266,7 +268,7 @@ def fake_ssh_keygen(monkeypatch, directory, script):
 def test_a_request_to_touch_the_key_is_reported(caller, monkeypatch, home):
     fake_ssh_keygen(monkeypatch, home, "echo 'Confirm user presence for key' >&2; echo signature")
     caller.run(is_signed=True)
-    assert caller.reported(TouchNeeded) == [TouchNeeded("Confirm user presence for key")]
+    assert caller.reported("on_touch_needed") == [("Confirm user presence for key",)]
 
 
 @pytest.mark.parametrize(
@@ -320,7 +322,8 @@ def test_the_key_is_the_named_one_or_that_of_the_agent_or_of_the_home(caller, cl
     caller.run(is_signed=True, key_file=shutil.copy(keys / "two.pub", home))  # only the agent has its private key
     caller.run(is_signed=True, key_file=str(keys / "one.pub"))  # its private key is beside it
     assert [signed_by(sent.signature, keys) for sent in cluster.sent] == ["one", "two", "one", "two", "one"]
-    assert [step.is_in_agent for step in caller.reported(Signing)] == [False, True, False, True, False]
+    steps = caller.steps(Step.SIGNING_WITH_AGENT, Step.SIGNING_WITH_FILE)
+    assert [step is Step.SIGNING_WITH_AGENT for step in steps] == [False, True, False, True, False]
 
 
 def test_a_key_file_with_an_unusual_name_is_used_only_without_a_usual_one(home):
@@ -374,7 +377,7 @@ def test_ssh_keygen_may_still_use_the_agent_if_ssh_add_is_missing(home, monkeypa
 def test_an_unusable_key_is_named_with_the_reason(keys, name, why):
     with pytest.raises(UnusableKey, match=why) as raised:
         key_for(keys / name)
-    assert raised.value.path == str(keys / name)
+    assert str(raised.value).startswith((f"{keys / name}:", f"{keys / name} "))
 
 
 def test_a_public_key_that_the_agent_lacks_is_not_replaced_by_another(keys, home, ssh_add):
@@ -466,4 +469,4 @@ def test_a_dead_agent_is_skipped_and_is_named_if_there_is_no_other_key(caller, h
         path.unlink()
         with pytest.raises(NoKey, match="/agent does not respond") as raised:
             key_for()
-    assert raised.value.directory == str(home)
+    assert f" {home} has no key file" in str(raised.value)

@@ -137,6 +137,7 @@ PROMPT_SCRIPT = """
 import fcntl, sys, termios, time
 from gossipd.client.operations import signing
 from gossipd.ctl.commands.query.reporter import Reporter
+from gossipd.ctl.commands.query.step_messages import StepMessages
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text import progress
 
@@ -144,7 +145,7 @@ fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 progress.FIRST_UPDATE_S = progress.UPDATE_INTERVAL_S = 0.001
 with Progress(lambda: "busy"):
     time.sleep(0.02)
-    signature = signing._run_ssh_keygen(signing.SigningKey(sys.argv[1]), b"{}", Reporter().report)
+    signature = signing._run_ssh_keygen(signing.SigningKey(sys.argv[1]), b"{}", StepMessages(Reporter()))
     time.sleep(0.02)
 sys.exit(b"SSH SIGNATURE" not in signature)
 """
@@ -198,6 +199,7 @@ def test_the_progress_message_gives_way_to_a_passphrase_prompt(keys):
         ("exec -- 'uptime\r'", "CRLF"),
         ("exec --tag role= -- reboot", "the value of role is empty"),
         ("exec --tag 'role=(' -- reboot", "cannot determine which members match"),
+        ("exec --batch 1 --tag 'role=(' -- reboot", "option --batch: cannot determine which members match"),
         ("exec --batch 0 -", "option --batch"),
         ("exec --wait 1m -", "needs --batch"),
         ("exec --timeout soon -- true", "option --timeout"),
@@ -439,7 +441,8 @@ def test_the_command_that_resumes_asks_for_a_payload_that_cannot_be_an_argument(
 def test_exec_says_when_it_waits_for_a_script_from_the_terminal(ctl, monkeypatch, words, is_terminal, is_prompted):
     give_stdin(monkeypatch, b"true")
     monkeypatch.setattr(sys.stdin, "isatty", lambda: is_terminal)
-    monkeypatch.setattr(command, "run_query", lambda *query, typed_payload: 0)
+    query = SimpleNamespace(run=lambda: 0)
+    monkeypatch.setattr("gossipd.ctl.commands.query.exec.SignedOrRollingQuery", lambda *_, typed_payload: query)
     code, _, err = ctl("exec", *words)
     assert (code, "Ctrl-D" in err) == (0, is_prompted)
 

@@ -10,6 +10,7 @@ from gossipd.client.blocking import Answer
 from gossipd.client.operations import outputs
 from gossipd.client.operations.arrivals import Arrival, Omission
 from gossipd.ctl.commands.query import views
+from gossipd.ctl.commands.query.text_view import TextView
 from tests.support.jsondocs import schema_problems
 from tests.support.screens import assert_screen
 from tests.unit.ctl.cluster import long_text
@@ -49,7 +50,7 @@ def test_a_failed_fetch_leaves_the_end_of_the_output_and_the_exit_status(ctl, cl
 
 
 def test_a_bug_in_the_dispatcher_is_reported_instead_of_hanging(ctl, cluster, monkeypatch):
-    monkeypatch.setattr(views.TextView, "add", lambda self, arrival: 1 / 0)
+    monkeypatch.setattr(TextView, "add", lambda self, arrival: 1 / 0)
     cluster.add("a", long_text("a"))
     assert ctl("query", "x") == (1, "", "gossipctl: internal error: ZeroDivisionError: division by zero\n")
 

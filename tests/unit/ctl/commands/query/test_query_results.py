@@ -10,12 +10,12 @@ import pytest
 
 from gossipd.client.blocking import Client
 from gossipd.client.operations import query_sender
-from gossipd.client.operations.query_progress import BatchStarted
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.core.commands import QueryAnswer, QueryOutcome, ScriptResult, StartQuery
 from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.commands.query import command, reporter
 from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.step_messages import StepMessages
 from gossipd.ctl.text.progress import Progress
 from tests.unit.ctl.commands.query.test_query_batches import succeed_everywhere
 from tests.unit.daemon.rpc.fakes import a_member
@@ -166,7 +166,7 @@ def test_the_progress_message_names_the_batch_and_counts_the_fetches():
     shown.watch(sender, SimpleNamespace(alive=["a"]))
     assert shown._describe() == "sending query"
     sender.query = SimpleNamespace(running=[])
-    shown.report(BatchStarted(5, 7, ["a"]))
+    StepMessages(shown).on_batch(5, 7)
     assert shown._describe() == "4 of 4 ended, batch 5 of 7, 2 failed, fetching 3 outputs"
     shown.watch(sender, SimpleNamespace(alive=[]))
     assert shown._describe().startswith("4 ended, ")

@@ -5,15 +5,15 @@ from __future__ import annotations
 import json
 import shlex
 import time
+from types import SimpleNamespace
 
 import pytest
 
-from gossipd.client.operations import query_progress as events
-from gossipd.client.operations.query_progress import Obstacle, Unready
+from gossipd.client.operations.query_progress import Obstacle, Step, Unready
 from gossipd.client.operations.readiness import SETTLE_S
 from gossipd.ctl.commands.query.nodes import WORD_LENGTH_MAX, node_values
 from gossipd.ctl.commands.query.resume import CLAUSES_MAX
-from gossipd.ctl.commands.query.step_messages import StepMessages, describe_notice, describe_unready
+from gossipd.ctl.commands.query.step_messages import StepMessages, describe_unready
 from gossipd.ctl.text.names import PLAIN_NAMES_MAX
 from gossipd.model.services.tags import Announcement, ServiceState
 from tests.support.jsondocs import schema_problems
@@ -126,13 +126,13 @@ def test_the_screen_of_a_run_with_all_warnings(ctl, cluster):
     assert_screen("query/rolling-warnings", screen_of(result))
 
 
-def test_the_screen_with_the_progress_messages_and_the_reasons_for_a_wait():
+def test_the_screen_with_the_progress_messages_and_the_reasons_for_a_wait(capsys):
     long_name = "web1.frankfurt.example.com"
-    messages = StepMessages([long_name, "web2"])
-    messages.show(events.BatchStarted(1, 3, ["web1"]))
-    steps = [events.AskingAgent(), events.Signing(True), events.AwaitingFirstChecks(), events.Pausing(90)]
-    steps += [events.Reconnecting(), events.Rejoining(), events.Waiting(None, 60)]
-    lines = list(map(messages.describe, steps))
+    messages = StepMessages(SimpleNamespace(names=[long_name, "web2"]))
+    messages.on_batch(1, 3)
+    steps = list(map(messages.during, [Step.ASKING_AGENT, Step.SIGNING_WITH_AGENT, Step.AWAITING_FIRST_CHECKS]))
+    steps += [messages.during_pause(90), messages.during(Step.RECONNECTING), messages.during(Step.REJOINING)]
+    lines = [progress._describe() for progress in (*steps, messages.during_wait(None, 60))]
     down = Announcement("db", 5432, ServiceState.DOWN, "refused")
     drained = Announcement("web", 80, ServiceState.DRAINED, "")
     unready = [
@@ -144,21 +144,23 @@ def test_the_screen_with_the_progress_messages_and_the_reasons_for_a_wait():
         Unready("web2", Obstacle.NO_DAEMON, error="connection refused"),
         Unready("web2", Obstacle.UNVERIFIED),
     ]
-    wait = events.Waiting(["web1", "web2"], 60)
+    wait = messages.during_wait(["web1", "web2"], 60)
     for polled in ([], unready[:2], unready[1:2]):
-        messages.show(events.Polled(polled))
-        lines.append(messages.describe(wait))
-    for event in (wait, events.StepEnded()):  # a new wait forgets the polls of the last one
-        messages.show(event)
-    lines += [messages.describe(wait), "", *map(describe_unready, unready), ""]
-    lines += map(describe_notice, [events.TouchNeeded("Confirm user presence for key"), events.SignatureAged()])
+        messages.on_poll(polled)
+        lines.append(wait._describe())
+    wait = messages.during_wait(["web1", "web2"], 60)  # a new wait forgets the polls of the last one
+    lines += [wait._describe(), "", *map(describe_unready, unready), ""]
+    messages.on_touch_needed("Confirm user presence for key")
+    messages.on_signature_aged()
+    lines += capsys.readouterr().err.replace("gossipctl: ", "").splitlines()
     assert_screen("query/progress-messages", "".join(f"{line}\n" for line in lines))
 
 
 def test_a_wait_and_a_warning_describe_the_first_of_several_and_count_the_others(ctl, cluster):
-    messages = StepMessages(list("abc"))
-    messages.show(events.Polled([Unready(name, Obstacle.NO_ACK) for name in "abc"]))
-    assert messages.describe(events.Waiting(None, 60)) == "a and 2 more: it does not respond; waiting up to 1m"
+    messages = StepMessages(SimpleNamespace(names=list("abc")))
+    wait = messages.during_wait(None, 60)
+    messages.on_poll([Unready(name, Obstacle.NO_ACK) for name in "abc"])
+    assert wait._describe() == "a and 2 more: it does not respond; waiting up to 1m"
     cluster.other_runs = [{"Node": f"web{number}", "Label": "", "AgeS": 60.0 / number} for number in (1, 2, 3)]
     err = ctl("query", "--batch=100%", "--pause=0", "deploy")[2]
     assert ": someone started it on web1 1m ago, and 2 more since then. " in err

@@ -1,0 +1,68 @@
+"""Decides the order of the members in a rolling run, and divides them into batches.
+
+1. With a wait, members on which a service is down go first, because a bad script can do least harm there. If the first
+   batch has the last instances of a service, so do the members on which it is drained, because the script may put them
+   back into use. Those that go first share no batch with the others.
+2. In a paced run, the daemon's own node ends its group, in a batch by itself, because the run depends on it.
+3. Otherwise, the names are in the order of code points, in which web10 precedes web2. Administrators rely on it, so it
+   must not follow the order in which names are shown.
+
+If the plan `keeps_order`, the order in which the members were named replaces the last two rules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+
+from gossipd.client.blocking import Client
+from gossipd.client.daemon_state import DaemonState
+from gossipd.client.operations.plan import Plan
+from gossipd.client.operations.query_progress import Observer
+from gossipd.client.operations.readiness import Readiness
+from gossipd.client.operations.targets import Targets
+from gossipd.model.services.tags import ServiceState
+
+
+def choose_batches(
+    client: Client, targets: Targets, plan: Plan, readiness: Readiness | None, observer: Observer
+) -> list[list[str]]:
+    """Return the batches of the live targets, and report what is unusual about them. Raises ClientError."""
+    own_name = DaemonState(client.stats()).name if plan.is_paced else None
+    alive = set(targets.alive)
+    names = [name for name in targets.nodes if name in alive] if plan.keeps_order and targets.nodes else sorted(alive)
+    first = _members_with_a_service_down(readiness, observer) if readiness else set()
+    last = None if plan.keeps_order else own_name
+    batches = divide(plan, names, first, last)
+    if readiness and (drained := readiness.drained_peers(batches[0])):
+        batches = divide(plan, names, first | drained, last)
+    if own_name is not None and own_name in alive:
+        observer.on_own_node(own_name, is_last=own_name in batches[-1])
+    if readiness and (members := readiness.last_instances(batches[0])):
+        observer.on_last_instances(members)
+    return batches
+
+
+def _members_with_a_service_down(readiness: Readiness, observer: Observer) -> set[str]:
+    """Return the members on which a service is down that another one has up, and report all that are not up."""
+    readiness.record_start()
+    down: dict[str, list[str]] = {}
+    ignored: dict[str, list[str]] = {}
+    for name, service in readiness.services_not_up():
+        counts = service.state is ServiceState.DOWN and service.service in readiness.at_stake
+        (down if counts else ignored).setdefault(service.service, []).append(name)
+    if down:
+        observer.on_down_first(down)
+    if ignored:
+        observer.on_services_ignored(ignored)
+    return {name for names in down.values() for name in names}
+
+
+def divide(plan: Plan, names: list[str], first: Container[str], last: str | None) -> list[list[str]]:
+    """Divide the names into batches. They keep their order, apart from those that go `first` or `last`."""
+    size = plan.size_for(len(names))
+    batches = []
+    for group in ([name for name in names if name in first], [name for name in names if name not in first]):
+        others = [name for name in group if name != last]
+        batches += [others[start : start + size] for start in range(0, len(others), size)]
+        batches += [[name] for name in group if name == last]
+    return batches

@@ -1,0 +1,75 @@
+"""What signatures and batches add to a query, for `gossipctl query`, `exec` and the like.
+
+A plain query is spared this module, because what it imports is slow. The imports that look unused have the same reason
+as in command.py: an upgrade of the whole system may remove this version of Python too.
+"""
+
+from __future__ import annotations
+
+import atexit  # noqa: F401
+import grp  # noqa: F401
+import unicodedata  # noqa: F401
+
+from gossipd.client.operations.query_summary import QuerySummary
+from gossipd.client.operations.rolling import preview_batches, run_in_batches
+from gossipd.client.operations.signing import run_signed
+from gossipd.client.operations.signing_errors import SigningError
+from gossipd.client.operations.targets import Targets
+from gossipd.ctl.commands.query.command import PlainQuery
+from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.resume import StoppedRun, cancel_command
+from gossipd.ctl.commands.query.signing_advice import list_keys, signing_failure
+from gossipd.ctl.commands.query.step_messages import StepMessages
+from gossipd.ctl.commands.query.views import View
+from gossipd.ctl.text.output import warn, warn_verbatim
+
+
+class SignedOrRollingQuery(PlainQuery):
+    """A query that is signed, sent in batches, or both. The command that resumes a run repeats `typed_payload`."""
+
+    def __init__(
+        self,
+        options: QueryOptions,
+        name: str,
+        payload: bytes | None,
+        *,
+        view: View | None = None,
+        typed_payload: bytes | None = None,
+    ) -> None:
+        super().__init__(options, name, payload, view)
+        self._typed_payload = typed_payload
+
+    def send(self) -> tuple[Targets, QuerySummary]:
+        try:
+            targets, summary = super().send()
+        except SigningError as error:
+            raise signing_failure(error, self._options.key_source) from None
+        if self._sender.was_refused and summary.signing_key:
+            list_keys(summary.signing_key)
+        return targets, summary
+
+    def _run_operation(self, targets: Targets) -> QuerySummary:
+        if plan := self._options.plan:
+            return run_in_batches(self._sender, targets, plan, StepMessages(self._reporter))
+        return run_signed(self._sender, targets, StepMessages(self._reporter))
+
+    def _preview_batches(self, targets: Targets) -> list[list[str]]:
+        plan = self._options.plan
+        return preview_batches(self._sender, targets, plan, StepMessages(self._reporter)) if plan else [targets.alive]
+
+    def _offer_cancel(self, targets: Targets, names: list[str]) -> None:
+        if self._options.is_exec:
+            command = cancel_command(self._options.arguments, self._sender.request.run_id, names, targets.member_names)
+            warn_verbatim("To cancel:", command)
+
+    def _explain_stop(self, targets: Targets, summary: QuerySummary) -> None:
+        options = self._options
+        if isinstance(summary.interruption, SigningError):
+            failure = signing_failure(summary.interruption, options.key_source)
+            warn(failure.text, failure.command)
+        else:
+            super()._explain_stop(targets, summary)
+        if options.plan:
+            # The command that resumes the run has no filters, so it must not name a dead member that lacks the tag.
+            names = targets.member_names.difference(targets.selected_by_accident() if options.is_exec else ())
+            StoppedRun(options.arguments, options, summary).report(self._typed_payload, names, targets.nodes or ())
