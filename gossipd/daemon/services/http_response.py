@@ -8,6 +8,8 @@ With a passing status, the result depends on what the header announces:
     a stream type  The header is enough, as it is for a redirect without a length.
 
 Reaching a limit is never a failure of the body.
+
+h11 is not used, because it rejects responses that pass here, such as a shell script's status line without a header.
 """
 
 from __future__ import annotations

@@ -45,8 +45,6 @@ EOF_GRACE_S = 0.5
 NEAR_TIMEOUT_FRACTION = 0.75
 # After SIGTERM, processes have this long to exit before they receive SIGKILL.
 TERM_GRACE_S = 2.0
-# They have this long after a cancel, because no other run or check waits for a command.
-CANCEL_GRACE_S = 10.0
 # When a supervisor signals this process and its children together, a child's death may be noticed up to this much
 # earlier than this process's own signal.
 STOP_SIGNAL_SKEW_S = 0.1
@@ -142,6 +140,7 @@ class ScriptProcess:
         self._kept_bytes = kept_bytes
         self._keeps_jobs = keeps_jobs
         self._waiting = trio.CancelScope()
+        self._cancel_grace_s = 0.0
         self._input_fd = _CLOSED
         self._output_fd = _CLOSED
         self._epoll = select.epoll()  # This lets one task wait for all three descriptors.
@@ -188,7 +187,7 @@ class ScriptProcess:
             is_cancelled = self._waiting.cancel_called
             timed_out = not is_cancelled and not self._has_exited()
             if is_cancelled or timed_out:
-                await self.termination.run(CANCEL_GRACE_S if is_cancelled else TERM_GRACE_S)
+                await self.termination.run(self._cancel_grace_s if is_cancelled else TERM_GRACE_S)
             with trio.CancelScope(shield=True):  # The result must not be discarded, because it may be a failure.
                 await self._communicate(lambda: self._output_fd == _CLOSED, EOF_GRACE_S)
         finally:
@@ -224,8 +223,9 @@ class ScriptProcess:
     def has_ended_by_itself(self) -> bool:
         return self._has_exited() and not self.termination.has_begun
 
-    def cancel(self) -> None:
-        """Make `finish` end the script's processes now."""
+    def cancel(self, grace_s: float) -> None:
+        """Make `finish` end the script's processes now. They have `grace_s` between SIGTERM and SIGKILL."""
+        self._cancel_grace_s = grace_s
         self._waiting.cancel()
 
     def read(self, offset: int, size: int) -> Piece:

@@ -1,4 +1,4 @@
-"""Ends everything that a script has started, after a cancel or at its time limit.
+"""Ends everything that a script has started, after a cancel (cancel.py) or at its time limit.
 
 All processes receive SIGTERM, and SIGKILL after a grace period. A package transaction is left out at first. When it has
 finished or has used up its own time, the same steps apply to whatever remains.

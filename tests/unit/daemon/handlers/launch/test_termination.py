@@ -10,7 +10,8 @@ import pytest
 import trio
 
 from gossipd.config.handlers import Handler
-from gossipd.daemon.handlers.launch import process, running_commands, termination
+from gossipd.daemon.handlers.launch import cancel as cancel_module
+from gossipd.daemon.handlers.launch import termination
 from gossipd.daemon.handlers.launch.process import ScriptProcess
 from gossipd.daemon.handlers.launch.running_commands import RunningCommands
 from gossipd.model.command_list import RunningCommand
@@ -54,8 +55,8 @@ def job(tmp_path, monkeypatch):
 
 @pytest.fixture
 def short_waits(monkeypatch):
-    monkeypatch.setattr(process, "CANCEL_GRACE_S", 0.05)
-    monkeypatch.setattr(running_commands, "TRANSACTION_WAIT_S", 0.01)
+    monkeypatch.setattr(cancel_module, "CANCEL_GRACE_S", 0.05)
+    monkeypatch.setattr(cancel_module, "TRANSACTION_WAIT_S", 0.01)
     monkeypatch.setattr(termination, "TRANSACTION_POLL_S", 0.01)
 
 
@@ -148,7 +149,7 @@ async def test_a_transaction_that_hangs_is_killed_with_advice(job, short_waits, 
     async with command("exec sh job 3>lock-frontend", job.has_started) as cancel:
         if cause == "limit":
             monkeypatch.setattr(termination, "TRANSACTION_GRACE_S", 0.0)
-            monkeypatch.setattr(running_commands, "TRANSACTION_WAIT_S", WAIT_S)
+            monkeypatch.setattr(cancel_module, "TRANSACTION_WAIT_S", WAIT_S)
         else:
             assert (await cancel())[0] == 1
         assert await cancel() == (0, f"cancelled\n{termination.REPAIR_ADVICE}\n") and not alive(job.pid)

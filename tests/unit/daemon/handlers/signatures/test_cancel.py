@@ -12,8 +12,9 @@ import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.dispatch import executor
+from gossipd.daemon.handlers.launch import cancel as cancel_module
 from gossipd.daemon.handlers.launch import local_launcher, process, termination
-from gossipd.daemon.handlers.launch.running_commands import CANCELS_KEPT_MAX, RunningCommands
+from gossipd.daemon.handlers.launch.running_commands import RunningCommands
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import server
 from gossipd.daemon.handlers.service.protocol import decode_output, encode_reply
@@ -89,7 +90,7 @@ async def test_a_cancel_that_overtakes_its_command_keeps_only_that_from_starting
 @in_real_time
 async def test_only_the_latest_cancels_are_remembered():
     commands, handler = RunningCommands(), Handler((), "sh", signers="/keys")
-    for number in range(CANCELS_KEPT_MAX + 1):
+    for number in range(cancel_module.CANCELS_KEPT_MAX + 1):
         await commands.cancel(str(number), handler, b"ann")
     finishes = [start_true(commands, run_id, handler) for run_id in "01"]
     assert [(await finish(WAIT_S, print)).status for finish in finishes] == [0, 127]
@@ -105,7 +106,7 @@ async def test_the_signer_of_another_handler_cancels_nothing():
 
 @in_real_time
 async def test_a_process_that_cannot_be_signalled_is_not_reported_as_cancelled(machine, monkeypatch):
-    monkeypatch.setattr(process, "CANCEL_GRACE_S", 0.02)
+    monkeypatch.setattr(cancel_module, "CANCEL_GRACE_S", 0.02)
     monkeypatch.setattr(termination, "KILL_GRACE_S", 0.02)
     monkeypatch.setattr(os, "killpg", lambda group, number: None)
     async with machine.daemon(False) as daemon:
