@@ -120,8 +120,7 @@ class _Group:
     old_joins: set[str] = field(default_factory=set)  # The next join events of these members are not news.
 
 
-_Outcome = tuple[_Item, OnceDecision, str]
-"""An item, the decision on it, and the value for `DecidedEvent.runner`."""
+_Outcome = tuple[_Item, OnceDecision]
 
 
 class Once:
@@ -246,7 +245,7 @@ class Once:
         outcomes = []
         for item in self._split(event, now):
             decision = self._decide(group, item, now)
-            outcomes.append((item, decision, item.runner or ""))
+            outcomes.append((item, decision))
             if decision in (OnceDecision.HOLD, OnceDecision.WAIT):
                 group.held.append(item)
                 group.held_bytes += item.size
@@ -254,7 +253,7 @@ class Once:
         while len(group.held) > HELD_MAX or group.held_bytes > HELD_BYTES_MAX:
             oldest = group.held.popleft()
             group.held_bytes -= oldest.size
-            outcomes.append((oldest, OnceDecision.OVERFLOW, oldest.runner or ""))
+            outcomes.append((oldest, OnceDecision.OVERFLOW))
         return _merge(once, outcomes)
 
     def _split(self, event: SharedEvent, now: float) -> list[_Item]:
@@ -342,7 +341,7 @@ class Once:
                 continue
             decision = self._decide(group, item, now)
             if decision is not OnceDecision.WAIT:
-                outcomes.append((item, decision, item.runner or ""))
+                outcomes.append((item, decision))
             if decision in (OnceDecision.HOLD, OnceDecision.WAIT):
                 kept.append(item)
         group.held = deque(kept)
@@ -362,7 +361,7 @@ class Once:
         is_in_doubt = self._doubt_test()
         for group in self._groups.values():
             doubtful = [
-                (item, OnceDecision.TAKE_OVER, item.runner)
+                (item, OnceDecision.TAKE_OVER)
                 for item in group.held
                 if item.runner is not None and is_in_doubt(item.runner) and self._is_last_resort(group, item)
             ]
@@ -400,7 +399,8 @@ def _merge(once: str, outcomes: Iterable[_Outcome]) -> list[DecidedEvent]:
     decisions: list[DecidedEvent] = []
     for _, same_event in groupby(outcomes, key=lambda outcome: outcome[0].number):
         merged: dict[tuple[OnceDecision, str], DecidedEvent] = {}
-        for item, decision, runner in same_event:
+        for item, decision in same_event:
+            runner = item.runner or ""
             event = item.event
             if isinstance(event, UserEvent):
                 decisions.append(DecidedEvent(once, event, decision, runner))

@@ -47,7 +47,7 @@ class FakeLauncher(LocalLauncher):
     def __init__(self, rng: Random) -> None:
         self._rng = rng
 
-    async def start(self, handler, variables, stdin, token=b""):
+    async def start(self, handler, variables, stdin, token=b"", claim=None):
         rng = self._rng
         if rng.random() < 0.1:
             raise HandlerError("no memory")

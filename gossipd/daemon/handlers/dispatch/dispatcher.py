@@ -220,7 +220,7 @@ class Dispatcher:
             self._unfinished[handler.script] += 1
             return True
         self._engine.count("handler events dropped")
-        self._executor.faults.note_dropped_event(handler)
+        self._executor.faults.of(handler).note_dropped_event()
         suppressed = self._drop_warnings.admit(handler.script, self._engine.clock())
         if suppressed is not None:
             log.warning(

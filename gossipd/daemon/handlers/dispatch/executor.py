@@ -10,7 +10,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import nullcontext
-from dataclasses import replace
 from functools import partial
 
 import trio
@@ -25,6 +24,7 @@ from gossipd.daemon.handlers.launch.launcher import Finish, Launcher
 from gossipd.daemon.handlers.launch.log_text import abbreviate, describe_run, output_tail
 from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, RunOrder, Ticket
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, STOP_SIGNAL_SKEW_S, ProcessResult, not_run
+from gossipd.daemon.handlers.launch.results import result_for_error
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service.protocol import ServiceStopped
 from gossipd.daemon.handlers.signatures.claim import (
@@ -64,7 +64,7 @@ class Executor:
         self._long_wait_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
         self._near_timeout_warnings = Throttle(SLOW_WARNING_INTERVAL_S)
         self._refusal_warnings = Throttle(REFUSAL_LOG_INTERVAL_S)
-        self._signed_handlers: list[Handler] = []  # These are the configured handlers that have `signers`.
+        self._signed_handlers: tuple[Handler, ...] = ()  # These are the configured handlers that have `signers`.
         self._result_scopes: set[trio.CancelScope] = set()  # Each started script is awaited in one of these.
         self._stopping = False
         # These two count the runs that the stop affects, for `log_stop_summary`.
@@ -74,10 +74,10 @@ class Executor:
     def validate(self, handlers: Sequence[Handler]) -> None:
         """Follow these handlers from now on, and log an error for each that the launcher cannot run."""
         self.faults.replace(handlers)
-        self._signed_handlers = [handler for handler in handlers if handler.signers]
+        self._signed_handlers = tuple(handler for handler in handlers if handler.signers)
         for handler in handlers:
             if handler.signers:
-                self.faults.verify_can_run(handler)  # What the launcher knows may be outdated until `validate_signed`.
+                self.faults.of(handler).verify_can_run()  # The answer may be outdated until `validate_signed`.
             else:
                 self._log_if_cannot_run(handler)
 
@@ -87,7 +87,7 @@ class Executor:
             self._log_if_cannot_run(handler)
 
     def _log_if_cannot_run(self, handler: Handler) -> None:
-        if error := self.faults.verify_can_run(handler):
+        if error := self.faults.of(handler).verify_can_run():
             log.error("handler cannot run script=%r error=%r", abbreviate(handler.script), error)
 
     def enqueue(self, handler: Handler, members: Iterable[str] | None) -> Ticket:
@@ -122,25 +122,20 @@ class Executor:
 
     async def _run_now(self, handler: Handler, event: HandlerEvent) -> ProcessResult | None:
         """Save the snapshot, start the script and wait for it. Log and count whatever happens."""
-        if isinstance(event, QueryEvent) and handler.signers and not event.signature:
-            return self._report_refusal(handler, event, missing_signature())
-        self._engine.count("handler runs")
-        environment = event_variables(event, self._engine.node.name, self._engine.tags)
+        finish = None  # This is set once the script has started.
         try:
+            if isinstance(event, QueryEvent) and handler.signers and not event.signature:
+                raise missing_signature()
+            self._engine.count("handler runs")
+            environment = event_variables(event, self._engine.node.name, self._engine.tags)
             stdin = await _standard_input_in_slices(event)
             # Without this, a script that reboots the machine would run again for the same event after every boot.
             await self._save_snapshot()
-            handler = self._with_current_signers(handler, event)
-            finish = await self._start(handler, event, environment, stdin)
-        except Refused as refusal:
-            return self._report_refusal(handler, event, refusal)
-        except HandlerError as error:
-            return self._report_error("not started", handler, event, error)
-        except trio.Cancelled:
-            self._never_started += 1
-            raise
-
-        try:
+            if isinstance(event, QueryEvent):
+                handler = self._with_current_signers(handler, event)
+                finish = await self._launcher.start(handler, environment, stdin, event.token, self._claim(event))
+            else:
+                finish = await self._launcher.start(handler, environment, stdin)
             result = await self._wait_for_result(finish, handler, event)
             if result is None:
                 self._left_to_service += 1
@@ -148,37 +143,28 @@ class Executor:
                 _log_stopped(handler, event, "gossipd")
             else:
                 self._log_result(handler, event, result.cut_to(OUTPUT_BYTES_MAX))
-                self.faults.note_result(handler, event, result)
-        except ServiceStopped as error:
-            _log_stopped(handler, event, "gossipd-handlers.service")
-            return not_run(str(error))
-        except Refused as refusal:
-            return self._report_refusal(handler, event, refusal)
+                self.faults.of(handler).note_result(event, result)
+            return result
         except HandlerError as error:
-            return self._report_error("failed", handler, event, error)
+            self._report_error("failed" if finish else "not started", handler, event, error)
+            return result_for_error(error)
         except trio.Cancelled:
-            _log_stopped(handler, event, "gossipd")
+            if finish:
+                _log_stopped(handler, event, "gossipd")
+            else:
+                self._never_started += 1
             raise
-        return result
 
-    def _with_current_signers(self, handler: Handler, event: HandlerEvent) -> Handler:
+    def _with_current_signers(self, handler: Handler, event: QueryEvent) -> Handler:
         """Return `handler`, or its successor if a reload has added or changed `signers` while its query was queued."""
-        if not isinstance(event, QueryEvent) or handler in self._signed_handlers:
+        if handler in self._signed_handlers:
             return handler
         return next(iter(signed_counterparts(self._signed_handlers, handler, event.name)), handler)
 
-    async def _start(
-        self, handler: Handler, event: HandlerEvent, environment: dict[bytes, bytes], stdin: bytes
-    ) -> Finish:
-        """Pass a run to the launcher, with the query's signature if the handler needs one. Raises HandlerError."""
-        if not isinstance(event, QueryEvent):
-            return await self._launcher.start(handler, environment, stdin, b"")
-        if not handler.signers:
-            return await self._launcher.start(handler, environment, stdin, event.token)
+    def _claim(self, query: QueryEvent) -> Claim:
+        """Return what the launcher must verify if the handler has `signers`."""
         node = self._engine.node
-        handlers = tuple(self._signed_handlers)
-        claim = Claim(event.signature, node.name, node.config.swim.cluster, self._engine.tags, handlers)
-        return await self._launcher.start_signed(handler, environment, stdin, event.token, claim)
+        return Claim(query.signature, node.name, node.config.swim.cluster, self._engine.tags, self._signed_handlers)
 
     async def _wait_for_result(self, finish: Finish, handler: Handler, event: HandlerEvent) -> ProcessResult | None:
         """Return the result of a started script, or None if the daemon is stopping and the script outlives it."""
@@ -243,23 +229,22 @@ class Executor:
                 extra=extra,
             )
 
-    def _report_error(self, summary: str, handler: Handler, event: HandlerEvent, error: HandlerError) -> ProcessResult:
-        """Count and log a run that has no exit status, and return a failed result that stands in for it."""
-        self._engine.count("handler failures")
-        self.faults.note_error(handler, event, error)
-        log.warning("handler %s %s error=%r", summary, describe_run(handler, event), str(error))
-        return not_run(str(error))
-
-    def _report_refusal(self, handler: Handler, event: HandlerEvent, refusal: Refused) -> ProcessResult:
-        """Count a query that was refused, log it unless one was logged recently, and return the result for it."""
-        self._engine.count("handler refusals")
-        if isinstance(refusal, CannotVerify):
-            self.faults.note_cannot_verify(handler, event, refusal)
-        suppressed = self._refusal_warnings.admit(handler.script, self._engine.clock())
-        if suppressed is not None:
-            suffix = suppressed_suffix(suppressed)
-            log.warning("signature refused %s reason=%r%s", describe_run(handler, event), refusal.reason, suffix)
-        return replace(not_run(str(refusal)), refused=True)
+    def _report_error(self, summary: str, handler: Handler, event: HandlerEvent, error: HandlerError) -> None:
+        """Count and log a run that has no exit status. A refusal is logged unless one was logged recently."""
+        if isinstance(error, ServiceStopped):
+            _log_stopped(handler, event, "gossipd-handlers.service")
+        elif isinstance(error, Refused):
+            self._engine.count("handler refusals")
+            if isinstance(error, CannotVerify):
+                self.faults.of(handler).note_error(event, error)
+            suppressed = self._refusal_warnings.admit(handler.script, self._engine.clock())
+            if suppressed is not None:
+                suffix = suppressed_suffix(suppressed)
+                log.warning("signature refused %s reason=%r%s", describe_run(handler, event), error.reason, suffix)
+        else:
+            self._engine.count("handler failures")
+            self.faults.of(handler).note_error(event, error)
+            log.warning("handler %s %s error=%r", summary, describe_run(handler, event), str(error))
 
     def _warn_of_near_timeout(self, handler: Handler, event: HandlerEvent) -> None:
         """Warn that a running script has used most of its timeout, unless that was logged for it recently."""

@@ -19,6 +19,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from math import inf
 
 from gossipd.config.handlers import Handler
 from gossipd.core.events import MEMBERS, HandlerEvent, MemberEvent, QueryEvent, TroubleEvent
@@ -30,7 +31,7 @@ from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, Backlog
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import REVOKED_SUFFIX, CannotVerify
-from gossipd.daemon.health.faults import Fault, shortage_fault
+from gossipd.daemon.health.faults import Fault, Faults, shortage_fault
 from gossipd.model.advice import Advice, advise, command
 from gossipd.model.troubles import TroubleCause
 
@@ -50,10 +51,13 @@ OUTPUT_ADVICE = advise("for its output, run:", command("journalctl -eu gossipd")
 
 
 @dataclass(slots=True, eq=False)
-class _Record:
-    """The history of one handler since it was configured."""
+class HandlerRecord:
+    """The history and the faults of one handler since it was configured. Once it is removed, it reports nothing."""
 
-    number: int  # This is the handler's position in the settings, starting at 1.
+    handler: Handler
+    launcher: Launcher
+    faults: Faults
+    number: int = 0  # This is the handler's position in the settings, starting at 1, or 0 if it has been removed.
     failures: int = 0
     failures_in_a_row: int = 0
     last_failed_for_query: bool = False
@@ -63,34 +67,145 @@ class _Record:
     verified_until: float = 0.0  # The handler is checked again until this time, even if it could run.
     next_needs_check: float = 0.0
 
+    def fault(self, failure: str, advice: Advice, cause: TroubleCause = TroubleCause.HANDLER) -> Fault:
+        """Return a fault of the handler. The words in `failure` follow its name, and `advice` follows its script."""
+        events = _events(self.handler)
+        if len(events) > EVENTS_TEXT_MAX:
+            events = events[:EVENTS_TEXT_MAX] + "..."
+        name = f"handler {self.number}" if self.number else "a removed handler"
+        advice = advise(f"the script is {abbreviate(self.handler.script)!r}", *advice)
+        return Fault(cause, f"{name} ({events}) {failure}", advice)
+
+    def report(self, kind: str, failure: str, advice: Advice, *, after_s: float = 0.0, for_s: float = inf) -> None:
+        """Report the handler's `fault` of this kind. The times are those of `Faults.report`."""
+        if self.number:
+            self.faults.report((self, kind), self.fault(failure, advice), after_s=after_s, for_s=for_s)
+
+    def clear(self, *kinds: str) -> None:
+        for kind in kinds:
+            self.faults.clear((self, kind))
+
+    def patience_s(self, at_least_s: float) -> float:
+        """Return how long work may wait for a run of the handler, which is longer if its script is known to be slow."""
+        return max(at_least_s, 2 * self.longest_success_s)
+
+    def verify_can_run(self) -> str:
+        """Return why the launcher cannot run the handler, or "" if it can. The former is a fault while it lasts."""
+        try:
+            self.launcher.validate(self.handler)
+        except HandlerError as error:
+            self.cannot_run = True
+            self.report("cannot run", "cannot be started", advise(str(error)))
+            return str(error)
+        self.cannot_run = False
+        self.clear("cannot run")
+        return ""
+
+    def poll_needs(self, now: float) -> None:
+        """Report if the handler lacks a program or a file. That does not keep its script from being run."""
+        if now < self.next_needs_check:
+            return
+        self.next_needs_check = now + NEEDS_RECHECK_S
+        if unmet := unmet_needs(self.handler):
+            self.next_needs_check = now + RECHECK_S
+            self.report("needs", "lacks a program or file that it needs", advise(*unmet))
+        else:
+            self.clear("needs")
+
+    # What the executor and the dispatcher observe
+
+    def note_result(self, event: HandlerEvent, result: ProcessResult) -> None:
+        """Record how a script has ended."""
+        if self.handler.signers and self.cannot_run:
+            self.verify_can_run()
+        if result.succeeded:
+            self.longest_success_s = max(self.longest_success_s, result.duration_s)
+            self._end_failures(event)
+            return
+        self.failures += 1
+        if self.handler.is_signed_exec:
+            self._end_failures(event)
+        elif result.timed_out:
+            advice = advise("if it needs more time, raise its timeout", *OUTPUT_ADVICE)
+            self._note_failure(event, f"timed out after {self.handler.timeout_s:g} s", advice)
+        elif result.status < 0:
+            self._note_failure(event, f"was killed by signal {-result.status}", OUTPUT_ADVICE)
+        elif not isinstance(event, QueryEvent) or result.status in NOT_EXECUTED:
+            self._note_failure(event, f"exited with status {result.status}", OUTPUT_ADVICE)
+        elif self.last_failed_for_query:  # The script has answered, so it no longer fails for queries.
+            self._end_failures(event)
+
+    def note_error(self, event: HandlerEvent, error: HandlerError) -> None:
+        """Record a run that has no exit status, or a query that was refused because of a fault on this machine."""
+        if not self.number:
+            return
+        if isinstance(error, CannotVerify):
+            self.verify_can_run()
+        self.failures += 1
+        if error.__cause__ and (shortage := shortage_fault(error.__cause__)):
+            self.faults.recur(shortage, shortage, times=1)
+        # The other two cases are faults already, and those end as soon as their cause does.
+        if _updates_files(event) or not (self.cannot_run or isinstance(error, ServiceUnreachable)):
+            self._note_failure(event, "could not be carried out", advise(str(error)))
+
+    def note_dropped_event(self) -> None:
+        """Record that an event was dropped because too many wait for the handler's script."""
+        fault = self.fault("does not keep up, so events are dropped", advise("make it faster, or send fewer events"))
+        self.faults.recur((self, "drops"), fault, times=1)
+
+    def _note_failure(self, event: HandlerEvent, outcome: str, advice: Advice) -> None:
+        """Report a failed run if that makes the handler a fault. `outcome` follows the words "its last run"."""
+        if isinstance(event, TroubleEvent):
+            return  # alerter.py knows for how long the failure matters.
+        if _updates_files(event):
+            advice = advise(*advice, "to run it again, run:", command("gossipctl reload"))
+            self.report("stale", f"has left its file out of date: its last run {outcome}", advice)
+            return
+        self.failures_in_a_row += 1
+        self.last_failed_for_query = isinstance(event, QueryEvent)
+        if self.failures_in_a_row >= FAILURES_MIN:
+            self.report("fails", f"keeps failing: its last run {outcome}", advice, for_s=FAILURE_KEPT_S)
+
+    def _end_failures(self, event: HandlerEvent) -> None:
+        """End the fault that a good run for `event` disproves."""
+        if _updates_files(event):
+            self.clear("stale")
+        else:
+            self.failures_in_a_row = 0
+            self.clear("fails")
+
 
 class HandlerFaults:
-    """Follows the runs of the configured handlers, and reports their faults."""
+    """Has the records of the configured handlers, and examines them and their queues whenever the faults are read."""
 
     def __init__(self, engine: Engine, launcher: Launcher, backlogs: Callable[[], list[Backlog]]) -> None:
         self._engine = engine
         self._faults = engine.faults
         self._launcher = launcher
         self._backlogs = backlogs
-        self._records: dict[Handler, _Record] = {}
+        self._records: dict[Handler, HandlerRecord] = {}
         self._stuck_queues: set[tuple[str, str]] = set()  # These are the keys of the faults of queues.
         self._next_recheck = 0.0
         engine.faults.add_poll(self._poll_faults)
 
+    def of(self, handler: Handler) -> HandlerRecord:
+        """Return the record of a handler, which is blank if the handler is not configured."""
+        return self._records.get(handler) or HandlerRecord(handler, self._launcher, self._faults)
+
+    def fault(self, handler: Handler, failure: str, advice: Advice) -> Fault:
+        return self.of(handler).fault(failure, advice)
+
     def replace(self, handlers: Sequence[Handler]) -> None:
         """Follow these handlers from now on. The faults of any others end."""
-        previous = self._records
-        self._records = {}
-        for number, handler in enumerate(handlers, 1):
-            if handler not in self._records:
-                record = previous.pop(handler, _Record(number))
-                record.number = number
-                record.next_needs_check = 0.0
-                record.signers_stamp = _signers_stamp(handler, self._engine.clock())
-                self._records[handler] = record
-        for record in previous.values():
-            for kind in ("cannot run", "needs", "fails", "stale", "drops"):
-                self._faults.clear((record, kind))
+        for handler, record in self._records.items():
+            if handler not in handlers:
+                record.number = 0
+                record.clear("cannot run", "needs", "fails", "stale", "drops")
+        self._records = {handler: self.of(handler) for handler in handlers}
+        for handler, record in self._records.items():
+            record.number = handlers.index(handler) + 1
+            record.next_needs_check = 0.0
+            record.signers_stamp = _signers_stamp(handler, self._engine.clock())
 
     def failure_counts(self) -> dict[str, str]:
         """Return how often each handler has failed or timed out. A key is its number, a space and its events."""
@@ -98,126 +213,11 @@ class HandlerFaults:
             f"{record.number} {_events(handler)}": str(record.failures) for handler, record in self._records.items()
         }
 
-    def fault(self, handler: Handler, failure: str, advice: Advice) -> Fault:
-        """Return a fault of `handler`. The words in `failure` follow its name, and `advice` follows its script."""
-        record = self._records.get(handler)
-        events = _events(handler)
-        if len(events) > EVENTS_TEXT_MAX:
-            events = events[:EVENTS_TEXT_MAX] + "..."
-        name = f"handler {record.number}" if record else "a removed handler"
-        return Fault(
-            TroubleCause.HANDLER,
-            f"{name} ({events}) {failure}",
-            advise(f"the script is {abbreviate(handler.script)!r}", *advice),
-        )
-
-    def patience_s(self, handler: Handler, at_least_s: float) -> float:
-        """Return how long work may wait for a run of `handler`, which is longer if its script is known to be slow."""
-        record = self._records.get(handler)
-        return max(at_least_s, 2 * record.longest_success_s) if record else at_least_s
-
-    # What the executor and the dispatcher observe
-
-    def verify_can_run(self, handler: Handler) -> str:
-        """Return why the launcher cannot run `handler`, or "" if it can. The former is a fault while it lasts."""
-        record = self._records[handler]
-        try:
-            self._launcher.validate(handler)
-        except HandlerError as error:
-            record.cannot_run = True
-            self._faults.report((record, "cannot run"), self.fault(handler, "cannot be started", advise(str(error))))
-            return str(error)
-        record.cannot_run = False
-        self._faults.clear((record, "cannot run"))
-        return ""
-
-    def note_result(self, handler: Handler, event: HandlerEvent, result: ProcessResult) -> None:
-        """Record how a script has ended."""
-        record = self._records.get(handler)
-        if record is None:
-            return
-        if handler.signers and record.cannot_run:
-            self.verify_can_run(handler)
-        if result.succeeded:
-            record.longest_success_s = max(record.longest_success_s, result.duration_s)
-            self._end_failures(record, event)
-            return
-        record.failures += 1
-        if handler.is_signed_exec:
-            self._end_failures(record, event)
-        elif result.timed_out:
-            advice = advise("if it needs more time, raise its timeout", *OUTPUT_ADVICE)
-            self._note_failure(handler, event, f"timed out after {handler.timeout_s:g} s", advice)
-        elif result.status < 0:
-            self._note_failure(handler, event, f"was killed by signal {-result.status}", OUTPUT_ADVICE)
-        elif not isinstance(event, QueryEvent) or result.status in NOT_EXECUTED:
-            self._note_failure(handler, event, f"exited with status {result.status}", OUTPUT_ADVICE)
-        elif record.last_failed_for_query:  # The script has answered, so it no longer fails for queries.
-            self._end_failures(record, event)
-
-    def note_error(self, handler: Handler, event: HandlerEvent, error: HandlerError) -> None:
-        """Record a run that has no exit status."""
-        record = self._records.get(handler)
-        if record is None:
-            return
-        record.failures += 1
-        if error.__cause__ and (shortage := shortage_fault(error.__cause__)):
-            self._faults.recur(shortage, shortage, times=1)
-        # The other two cases are faults already, and those end as soon as their cause does.
-        if _updates_files(event) or not (record.cannot_run or isinstance(error, ServiceUnreachable)):
-            self._note_failure(handler, event, "could not be carried out", advise(str(error)))
-
-    def note_cannot_verify(self, handler: Handler, event: HandlerEvent, refusal: CannotVerify) -> None:
-        """Record that a query was refused because of a fault on this machine."""
-        if handler in self._records:
-            self.verify_can_run(handler)
-            self.note_error(handler, event, refusal)
-
-    def note_standby(self, handler: Handler) -> None:
-        """Record that another member runs this `members` handler now, so that a failed run here no longer matters."""
-        if record := self._records.get(handler):
-            self._faults.clear((record, "stale"))
-
-    def note_dropped_event(self, handler: Handler) -> None:
-        """Record that an event was dropped because too many wait for the handler's script."""
-        fault = self.fault(
-            handler, "does not keep up, so events are dropped", advise("make it faster, or send fewer events")
-        )
-        self._faults.recur((self._records[handler], "drops"), fault, times=1)
-
-    def _note_failure(self, handler: Handler, event: HandlerEvent, outcome: str, advice: Advice) -> None:
-        """Report a failed run if that makes the handler a fault. `outcome` follows the words "its last run"."""
-        record = self._records[handler]
-        if isinstance(event, TroubleEvent):
-            return  # alerter.py knows for how long the failure matters.
-        if _updates_files(event):
-            failure = f"has left its file out of date: its last run {outcome}"
-            advice = advise(*advice, "to run it again, run:", command("gossipctl reload"))
-            self._faults.report((record, "stale"), self.fault(handler, failure, advice))
-            return
-        record.failures_in_a_row += 1
-        record.last_failed_for_query = isinstance(event, QueryEvent)
-        if record.failures_in_a_row >= FAILURES_MIN:
-            fault = self.fault(handler, f"keeps failing: its last run {outcome}", advice)
-            self._faults.report((record, "fails"), fault, for_s=FAILURE_KEPT_S)
-
-    def _end_failures(self, record: _Record, event: HandlerEvent) -> None:
-        """End the fault that a good run for `event` disproves."""
-        if _updates_files(event):
-            self._faults.clear((record, "stale"))
-        else:
-            record.failures_in_a_row = 0
-            self._faults.clear((record, "fails"))
-
-    # What is examined whenever the faults are read
-
     def _poll_faults(self) -> None:
         """Update the faults of the handler service, of handlers that cannot run, and of the queues."""
         if self._records and (advice := self._launcher.unavailable_reason()):
-            fault = Fault(
-                TroubleCause.HANDLER, "no handler can run, because the handler service is unreachable", advice
-            )
-            self._faults.report(self, fault, after_s=SERVICE_GRACE_S)
+            reason = "no handler can run, because the handler service is unreachable"
+            self._faults.report(self, Fault(TroubleCause.HANDLER, reason, advice), after_s=SERVICE_GRACE_S)
         else:
             self._faults.clear(self)
         now = self._engine.clock()
@@ -229,24 +229,12 @@ class HandlerFaults:
                 self._next_recheck = now
         if now >= self._next_recheck:
             self._next_recheck = now + RECHECK_S
-            for handler, record in self._records.items():
+            for record in self._records.values():
                 if record.cannot_run or now < record.verified_until:
-                    self.verify_can_run(handler)
-        self._poll_needs(now)
+                    record.verify_can_run()
+        for record in self._records.values():
+            record.poll_needs(now)
         self._poll_queues(now)
-
-    def _poll_needs(self, now: float) -> None:
-        """Report each handler that lacks a program or a file. That does not keep its script from being run."""
-        for handler, record in self._records.items():
-            if now < record.next_needs_check:
-                continue
-            record.next_needs_check = now + NEEDS_RECHECK_S
-            if unmet := unmet_needs(handler):
-                record.next_needs_check = now + RECHECK_S
-                fault = self.fault(handler, "lacks a program or file that it needs", advise(*unmet))
-                self._faults.report((record, "needs"), fault)
-            else:
-                self._faults.clear((record, "needs"))
 
     def _poll_queues(self, now: float) -> None:
         """Report each handler behind whose running script the runs of configured handlers wait for too long."""
@@ -258,9 +246,9 @@ class HandlerFaults:
             waited_s = now - min(waiting)
             unmoved_s = min(waited_s, now - backlog.started_at)
             handler = backlog.running
-            if len(waiting) >= PILE_MIN and unmoved_s >= self.patience_s(handler, LONG_WAIT_S):
+            if len(waiting) >= PILE_MIN and unmoved_s >= self.of(handler).patience_s(LONG_WAIT_S):
                 failure = "does not finish, so the queue behind it does not move"
-            elif waited_s >= self.patience_s(handler, WAIT_MAX_S):
+            elif waited_s >= self.of(handler).patience_s(WAIT_MAX_S):
                 failure = "is so slow that runs wait for minutes in the queue behind it"
             else:
                 continue

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable
 from contextlib import suppress
 from itertools import chain, combinations, product
 from math import inf
@@ -21,11 +20,11 @@ from typing import NamedTuple
 import trio
 
 from gossipd.base.text import printable
-from gossipd.daemon.health.faults import Fault, Faults
+from gossipd.daemon.handlers.dispatch.faults import HandlerRecord
 from gossipd.daemon.state.files import read_small_file
 from gossipd.daemon.state.write_faults import VERIFY_S
 from gossipd.daemon.system.threads import in_thread
-from gossipd.model.advice import Advice, advise, command
+from gossipd.model.advice import advise, command
 from gossipd.model.generated_files import (
     MARKER_ADVICE,
     WHOLE,
@@ -88,15 +87,9 @@ def _read(part: GeneratedPart, previous: _Reading | None) -> _Reading | None:
 class FileWatcher:
     """Watches the files of one `members` handler. It is in `watchers`, with those of the others, while it runs."""
 
-    def __init__(
-        self,
-        watchers: list[FileWatcher],
-        faults: Faults,
-        make_fault: Callable[[str, Advice], Fault],
-    ) -> None:
+    def __init__(self, watchers: list[FileWatcher], record: HandlerRecord) -> None:
         self._watchers = watchers
-        self._faults = faults
-        self._make_fault = make_fault
+        self._record = record
         self._parts: list[GeneratedPart] = []
         self._has_run = trio.Event()
         self._is_paused = False
@@ -106,7 +99,7 @@ class FileWatcher:
     def pause(self) -> None:
         """Note that the script starts. Its files are not compared until it has succeeded."""
         self._is_paused = True
-        self._faults.clear((self, "changed"))
+        self._record.clear("changed")
 
     def watch(self, output: bytes) -> None:
         """From now on, watch the parts that this output of a successful run names."""
@@ -122,12 +115,11 @@ class FileWatcher:
             while True:
                 await self._has_run.wait()
                 self._has_run = trio.Event()
-                self._faults.clear((self, "changed"))
+                self._record.clear("changed")
                 await self._poll(await self._read_after_run())
         finally:
             self._watchers.remove(self)
-            self._faults.clear((self, "changed"))
-            self._faults.clear((self, "clash"))
+            self._record.clear("changed", "clash")
             self._report_clashes()
 
     async def _read_after_run(self) -> dict[GeneratedPart, _Reading]:
@@ -161,10 +153,10 @@ class FileWatcher:
                     changed.add(part.path)
             changed -= self._clashing_paths()
             if changed and not self._is_paused:
-                fault = self._make_fault(f"wrote {_listed(changed)}, which another program has changed", _REPAIR)
-                self._faults.report((self, "changed"), fault, after_s=GRACE_S)
+                failure = f"wrote {_listed(changed)}, which another program has changed"
+                self._record.report("changed", failure, _REPAIR, after_s=GRACE_S)
             else:
-                self._faults.clear((self, "changed"))
+                self._record.clear("changed")
 
     async def _read_all(self, previous: dict[GeneratedPart, _Reading | None]) -> dict[GeneratedPart, _Reading | None]:
         if previous:
@@ -177,9 +169,9 @@ class FileWatcher:
         for watcher in self._watchers:
             if paths := watcher._clashing_paths():
                 failure = f"and another render command overwrite each other in {_listed(paths)}, for lack of --marker"
-                self._faults.report((watcher, "clash"), watcher._make_fault(failure, advise(MARKER_ADVICE)))
+                watcher._record.report("clash", failure, advise(MARKER_ADVICE))
             else:
-                self._faults.clear((watcher, "clash"))
+                watcher._record.clear("clash")
 
     def _clashing_paths(self) -> set[str]:
         """Return the files in which another command writes the same part. A script may reuse a whole file."""

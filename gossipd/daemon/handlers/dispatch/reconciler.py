@@ -33,8 +33,6 @@ from __future__ import annotations
 import logging
 import re
 from copy import copy
-from dataclasses import replace
-from functools import partial
 from itertools import chain
 from math import inf
 
@@ -54,7 +52,7 @@ from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.readiness import NO_DOUBTS, ViewReadiness
 from gossipd.daemon.slices import map_in_slices
 from gossipd.daemon.tasks import open_tasks
-from gossipd.model.advice import Advice, advise, command
+from gossipd.model.advice import advise, command
 from gossipd.model.left_out import LeftOut, read_left_out
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members
 from gossipd.model.troubles import TroubleCause
@@ -94,8 +92,8 @@ class Reconciler:
         self._standby = standby
         self._first = ""  # With `once`, this is the member that was last found to run the script.
         self._wait_ends_at = engine.clock() + ONCE_WAIT_MAX_S
-        self._handler_faults = executor.faults
-        self._files = FileWatcher(watchers, engine.faults, partial(executor.faults.fault, handler))
+        self._record = executor.faults.of(handler)
+        self._files = FileWatcher(watchers, self._record)
         self._changed = trio.Event()
         self._failures: dict[str, Failure] = {}  # `serving_members` carries this from one run to the next.
         self._scope = trio.CancelScope()
@@ -112,7 +110,7 @@ class Reconciler:
     def stop(self) -> None:
         """Start no further run. A script that is running may finish."""
         self._stopped = True
-        self._clear_faults("deferred", "run", "change", "panic", "left out")
+        self._record.clear("deferred", "run", "change", "panic", "left out")
         if not self._script_is_running:
             self._scope.cancel()
 
@@ -138,16 +136,15 @@ class Reconciler:
             self._changed = trio.Event()
             doubts = NO_DOUBTS if self._handler.once else self._readiness.doubts()
             if self._handler.once and not self._is_first():
-                self._clear_faults("panic", "left out")
+                self._record.clear("panic", "left out", "stale")  # A failed run here no longer matters.
                 self._files.watch(b"")
-                self._handler_faults.note_standby(self._handler)
                 retry_s = 0.0
                 continue
             started_at = trio.current_time()
             event = await self._members_event()
             result = await self._run_script(event)
             is_done = False
-            if result is not None and result.succeeded:
+            if result is not None and result.succeeded and not self._stopped:
                 self._files.watch(result.output)
                 self._report_panic_threshold(event, result)
                 left_out = read_left_out(result.output)
@@ -209,7 +206,7 @@ class Reconciler:
         try:
             return await self._executor.run(self._handler, event, ticket, on_start)
         finally:
-            self._clear_faults("run", "change")
+            self._record.clear("run", "change")
             self._has_unfinished_run = False
             self._script_is_running = False
             if self._stopped:
@@ -221,9 +218,10 @@ class Reconciler:
         while reason := self._readiness.not_ready_reason():
             log.info("members handler deferred until %s script=%r", reason, abbreviate(self._handler.script))
             while reason := self._readiness.not_ready_reason():
-                self._report("deferred", f"does not update its file until {reason}", _DEFERRED_ADVICE, DEFERRED_MAX_S)
+                failure = f"does not update its file until {reason}"
+                self._record.report("deferred", failure, _DEFERRED_ADVICE, after_s=DEFERRED_MAX_S)
                 await trio.sleep(POLL_INTERVAL_S)
-            self._clear_faults("deferred")
+            self._record.clear("deferred")
             await trio.sleep(SETTLE_S)
             await self._wait_for_merges()
 
@@ -259,33 +257,23 @@ class Reconciler:
         in_input = not self._handler.once and any(member.status == "failed" for member in event.members)
         if KEEPS_FAILED_MEMBERS.encode() in result.output or (in_input and not _RENDERS.search(self._handler.script)):
             failure = "keeps failed members in its file, because they outnumber the live ones"
-            self._report(
+            self._record.report(
                 "panic", failure, advise("bring them back, or remove them with:", command("gossipctl forget NAME"))
             )
         else:
-            self._clear_faults("panic")
+            self._record.clear("panic")
 
     def _report_left_out(self, left_out: LeftOut | None) -> None:
         """Report the members that `gossipctl render` has left out, or end that trouble if there are none."""
-        if left_out and not self._stopped:
+        if left_out:
             advice = advise(f"the first reason is: {left_out.reason}")
-            fault = self._handler_faults.fault(self._handler, f"has left {left_out.names} out of its file", advice)
-            self._engine.faults.report((self, "left out"), replace(fault, cause=TroubleCause.LEFT_OUT))
+            fault = self._record.fault(f"has left {left_out.names} out of its file", advice, TroubleCause.LEFT_OUT)
+            self._engine.faults.report((self._record, "left out"), fault)
         else:
-            self._clear_faults("left out")
+            self._record.clear("left out")
 
     def _report_delay(self, kind: str, at_least_s: float) -> None:
         """Report that the file is out of date if the current run has not ended after `at_least_s`."""
         failure = "has left its file out of date: its run does not finish"
         advice = advise("if this script or one ahead of it in its queue is stuck, kill it or lower its timeout")
-        self._report(kind, failure, advice, self._handler_faults.patience_s(self._handler, at_least_s))
-
-    def _report(self, kind: str, failure: str, advice: Advice, after_s: float = 0.0) -> None:
-        """Report the fault of this `kind`, unless the handler has been removed."""
-        if not self._stopped:
-            fault = self._handler_faults.fault(self._handler, failure, advice)
-            self._engine.faults.report((self, kind), fault, after_s=after_s)
-
-    def _clear_faults(self, *kinds: str) -> None:
-        for kind in kinds:
-            self._engine.faults.clear((self, kind))
+        self._record.report(kind, failure, advice, after_s=self._record.patience_s(at_least_s))

@@ -126,9 +126,7 @@ class ServiceLauncher(Launcher):
             with trio.move_on_after(ACCEPT_TIMEOUT_S):
                 stream = await self._send(request)
                 with stream.socket:
-                    reply = await receive_message(stream, reply_bytes_max)
-                if not reply:
-                    raise ServiceUnreachable(CONNECTION_LOST)
+                    reply = await _receive_reply(stream, reply_bytes_max)
                 self._last_failure = ()
                 return reply
             raise ServiceUnreachable(NO_REPLY)
@@ -144,46 +142,29 @@ class ServiceLauncher(Launcher):
             raise
 
     async def start(
-        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes = b""
+        self,
+        handler: Handler,
+        variables: Mapping[bytes, bytes],
+        stdin: bytes,
+        token: bytes = b"",
+        claim: Claim | None = None,
     ) -> Finish:
         """Send a request to run the script, and return a function that waits for the reply. Raises HandlerError.
 
-        The script runs to completion even if the daemon stops waiting.
+        The service verifies the claim. The script runs to completion even if the daemon stops waiting.
         """
-        if handler.signers:
-            raise missing_signature()
-        with self._noting_failure():
-            return partial(self._finish, await self._send(self._run_request(handler, variables, stdin, token)))
-
-    async def start_signed(
-        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes, claim: Claim
-    ) -> Finish:
-        """Send a request that the service verifies. The returned function raises Refused if it is not accepted."""
-        request = replace(self._run_request(handler, variables, stdin, token), signers=handler.signers, claim=claim)
-        with self._noting_failure():
-            return partial(self._finish_signed, handler.signers, await self._send(request))
-
-    def _run_request(self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes) -> Request:
         environment = {**self._environment, **variables}
         output_max = RESULT_BYTES_MAX if token else OUTPUT_BYTES_MAX
-        return Request(handler.script, handler.user, environment, stdin, token, output_max=output_max)
-
-    async def _finish_signed(
-        self, signers: str, stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None]
-    ) -> ProcessResult:
-        """Do what `_finish` does, and remember whether the service can verify signatures with the file `signers`."""
-        try:
-            result = await self._finish(stream, timeout_s, on_near_timeout, is_signed=True)
-        except CannotVerify as refusal:
-            if signers not in self._signers_errors:
-                self._needs_check.set()
-            self._signers_errors[signers] = refusal.reason
-            raise
-        self._signers_errors.pop(signers, None)
-        return result
+        request = Request(handler.script, handler.user, environment, stdin, token, output_max=output_max)
+        if handler.signers:
+            if claim is None:
+                raise missing_signature()
+            request = replace(request, signers=handler.signers, claim=claim)
+        with self._noting_failure():
+            return partial(self._finish, handler.signers, await self._send(request))
 
     async def _finish(
-        self, stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None], is_signed: bool = False
+        self, signers: str, stream: trio.SocketStream, timeout_s: float, on_near_timeout: Callable[[], None]
     ) -> ProcessResult:
         """Wait for the reply to a run and close the connection, as `Finish` describes.
 
@@ -197,8 +178,21 @@ class ServiceLauncher(Launcher):
                     if not await _is_readable_within(stream, (1 - NEAR_TIMEOUT_FRACTION) * timeout_s + OVERDUE_S):
                         with suppress(HandlerError):  # A service that hangs would go unnoticed for an hour.
                             await self._ask(Request(kind=TOKENS))
-                return await _receive_result(stream, is_signed)
+                return self._decode_result(await _receive_reply(stream), signers)
             raise ServiceUnreachable(NO_REPLY)
+
+    def _decode_result(self, reply: bytes, signers: str) -> ProcessResult:
+        """Call `decode_reply`, and remember whether the service can verify with the file `signers`, if there is one."""
+        try:
+            result = decode_reply(reply, is_signed=bool(signers))
+        except CannotVerify as refusal:
+            if signers:
+                if signers not in self._signers_errors:
+                    self._needs_check.set()
+                self._signers_errors[signers] = refusal.reason
+            raise
+        self._signers_errors.pop(signers, None)
+        return result
 
     async def read_output(self, request: PieceRequest) -> Piece | None:
         """Ask the service for a piece. It is empty if the service has failed, which the command's result reports."""
@@ -230,7 +224,7 @@ class ServiceLauncher(Launcher):
         try:
             stream = await self._send(Request(token=token, kind=RESULT, output_max=RESULT_BYTES_MAX))
             with stream.socket:
-                report(token, await _receive_result(stream))
+                report(token, decode_reply(await _receive_reply(stream)))
         except HandlerError as error:
             report(token, not_run(str(error)))
         await self.discard_result(token)
@@ -266,9 +260,8 @@ async def _is_readable_within(stream: trio.SocketStream, timeout_s: float) -> bo
     return not scope.cancelled_caught
 
 
-async def _receive_result(stream: trio.SocketStream, is_signed: bool = False) -> ProcessResult:
-    """Read a script's result from the service. Raises HandlerError if it replies with an error, or not at all."""
-    reply = await receive_message(stream, LONG_REPLY_BYTES_MAX)
-    if not reply:
-        raise ServiceUnreachable(CONNECTION_LOST)
-    return decode_reply(reply, is_signed=is_signed)
+async def _receive_reply(stream: trio.SocketStream, bytes_max: int = LONG_REPLY_BYTES_MAX) -> bytes:
+    """Read a reply from the service. Raises HandlerError if it is too long, or if there is none."""
+    if reply := await receive_message(stream, bytes_max):
+        return reply
+    raise ServiceUnreachable(CONNECTION_LOST)

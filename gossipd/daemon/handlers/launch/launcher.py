@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Protocol
 
 from gossipd.config.handlers import Handler
 from gossipd.core.guard import Guard
@@ -31,11 +30,33 @@ class ServiceUnreachable(HandlerError):
         self.explanation = explanation
 
 
-class Launcher(Protocol):
+class Launcher:
     """Starts scripts. `LocalLauncher` and `ServiceLauncher` are the two implementations."""
 
-    outlives_daemon: bool
+    outlives_daemon = False
     """This is True if started scripts keep running after the daemon has exited."""
+
+    async def start(
+        self,
+        handler: Handler,
+        variables: Mapping[bytes, bytes],
+        stdin: bytes,
+        token: bytes = b"",
+        claim: Claim | None = None,
+    ) -> Finish:
+        """Start the handler's script with the event's `variables`, and return a function that waits for its result.
+
+        `token` identifies a query whose sender wants the result, and is empty otherwise. With a token, much more of the
+        output is kept. Raises HandlerError if the script cannot be started.
+
+        A handler with `signers` runs only if the signature in `claim` allows it. Otherwise, this method or the returned
+        function raises Refused. A control request starts no script.
+        """
+        raise NotImplementedError
+
+    async def read_output(self, request: PieceRequest) -> Piece | None:
+        """Return a piece of a running command's output, or None if the handler service is too old for that."""
+        raise NotImplementedError
 
     def validate(self, handler: Handler) -> None:
         """Raise HandlerError if this launcher cannot run the handler, for example because its user is unknown.
@@ -43,37 +64,20 @@ class Launcher(Protocol):
         An error in `signers` may be known only after `accept_settings`.
         """
 
+    async def accept_settings(self) -> None:
+        """Note that the daemon has accepted its settings files in their current state. Raises HandlerError."""
+
+    # The rest has work to do only if another process runs the scripts.
+
     def review_signers(self) -> None:
         """Note that a file of signers has changed. `validate` takes that into account within seconds."""
 
     def unavailable_reason(self) -> Advice:
         """Return why this launcher cannot start any script at present, with advice, or () if nothing indicates that."""
+        return ()
 
     async def watch_availability(self) -> None:
         """Keep `unavailable_reason` current while no script runs, until cancelled. Return if that needs no work."""
-
-    async def accept_settings(self) -> None:
-        """Note that the daemon has accepted its settings files in their current state. Raises HandlerError."""
-
-    async def start(
-        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes = b""
-    ) -> Finish:
-        """Start the handler's script with the event's `variables`, and return a function that waits for its result.
-
-        `token` identifies a query whose sender wants the result, and is empty otherwise. With a token, much more of the
-        output is kept. Raises HandlerError if the script cannot be started, or if the handler has `signers`.
-        """
-
-    async def start_signed(
-        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes, claim: Claim
-    ) -> Finish:
-        """Do what `start` does for a handler with `signers`, if the signature in `claim` allows it.
-
-        Otherwise, this method or the returned function raises Refused. A control request starts no script.
-        """
-
-    async def read_output(self, request: PieceRequest) -> Piece | None:
-        """Return a piece of a running command's output, or None if the handler service is too old for that."""
 
     async def discard_result(self, token: bytes) -> None:
         """Stop keeping the result of the query `token`, which has been reported to its sender."""

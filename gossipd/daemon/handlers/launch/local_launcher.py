@@ -8,34 +8,25 @@ from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from gossipd.base.text import to_text
 from gossipd.config.handlers import Handler
-from gossipd.core.guard import Guard
 from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE, inheritable_variables
-from gossipd.daemon.handlers.launch.launcher import Finish, Launcher, ReportResult
+from gossipd.daemon.handlers.launch.launcher import Finish, Launcher
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, ScriptProcess
 from gossipd.daemon.handlers.launch.running_commands import RunningCommands
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
 from gossipd.daemon.system.threads import in_thread
-from gossipd.model.advice import Advice
 from gossipd.model.command_list import RunningCommand
 from gossipd.model.exec_payload import is_list_request, listed_command, run_to_cancel
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.live_output import Piece, PieceRequest
 from gossipd.model.statement import run_id_of
 
-
-class SignatureVerifier(Protocol):
-    """The methods of `verifier.Verifier`, whose module is imported only when a handler has `signers`."""
-
-    def verify_setup(self, path: str) -> object: ...
-
-    async def admit(
-        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, claim: Claim
-    ) -> dict[bytes, bytes]: ...
+if TYPE_CHECKING:  # The module is loaded only when a handler has `signers`.
+    from gossipd.daemon.handlers.signatures.verifier import Verifier
 
 
 class LocalLauncher(Launcher):
@@ -44,8 +35,6 @@ class LocalLauncher(Launcher):
     The handler service uses it, and so does a daemon that runs without the service.
     """
 
-    outlives_daemon = False
-
     def __init__(self, rpc_address: str = "", *, for_service: bool = False) -> None:
         """Scripts receive `rpc_address`, unless it is empty, as the address at which gossipctl reaches the daemon.
 
@@ -53,7 +42,7 @@ class LocalLauncher(Launcher):
         state directory, which is the service's own.
         """
         self._for_service = for_service
-        self._verifier: SignatureVerifier | None = None
+        self._verifier: Verifier | None = None
         self._has_signed_handlers = False
         self._commands = RunningCommands()
         self._environment = inheritable_variables(os.environb)
@@ -74,23 +63,13 @@ class LocalLauncher(Launcher):
                 except Refused as refusal:
                     raise HandlerError(refusal.reason) from None
 
-    def review_signers(self) -> None:
-        """Do nothing, because `validate` reads the file each time."""
-
-    def unavailable_reason(self) -> Advice:
-        """Return (), because this launcher depends on no other program."""
-        return ()
-
-    async def watch_availability(self) -> None:
-        """Do nothing, because this launcher is always available."""
-
     async def accept_settings(self) -> None:
         """Load the verifier, if `validate` has seen a handler with `signers`."""
         if self._has_signed_handlers:
             with suppress(CannotVerify):  # The next signed query tries again.
                 await self.load_verifier()
 
-    async def load_verifier(self) -> SignatureVerifier:
+    async def load_verifier(self) -> Verifier:
         """Return the verifier, whose module is imported in a thread at the first call. Raises CannotVerify."""
         if self._verifier is None:
             try:
@@ -101,17 +80,18 @@ class LocalLauncher(Launcher):
         return self._verifier
 
     async def start(
-        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes = b""
+        self,
+        handler: Handler,
+        variables: Mapping[bytes, bytes],
+        stdin: bytes,
+        token: bytes = b"",
+        claim: Claim | None = None,
     ) -> Finish:
-        """Start the script as a child process, and return a function that waits for it. Raises HandlerError."""
-        if handler.signers:
+        """Verify any signature, and start the script as a child, or list or cancel commands. Raises HandlerError."""
+        if not handler.signers:
+            return self._spawn(handler, variables, stdin, token).finish
+        if claim is None:
             raise missing_signature()
-        return self._spawn(handler, variables, stdin, token).finish
-
-    async def start_signed(
-        self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes, claim: Claim
-    ) -> Finish:
-        """Verify the signature, and start the script, or list or cancel commands. Raises Refused or HandlerError."""
         verifier = await self.load_verifier()
         admitted = await verifier.admit(handler, variables, stdin, claim)
         query_name = to_text(admitted.get(b"SERF_QUERY_NAME", b""))
@@ -142,9 +122,3 @@ class LocalLauncher(Launcher):
         except (OSError, ValueError) as error:
             # Memory or descriptors have run out, or the environment is too large or contains a NUL.
             raise HandlerError(str(error)) from error
-
-    async def discard_result(self, token: bytes) -> None:
-        """Do nothing, because this launcher keeps no results."""
-
-    async def resume_queries(self, report: ReportResult, guard: Guard) -> None:
-        """Do nothing, because the scripts of a previous daemon ended with it."""

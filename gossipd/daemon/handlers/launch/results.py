@@ -1,19 +1,26 @@
-"""Combines the results of all handlers that ran for one query."""
+"""Combines the results of all handlers that ran for one query, and keeps them while the daemon restarts."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 import trio
 
-from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult
+from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult, not_run
+from gossipd.daemon.handlers.launch.user import HandlerError
+from gossipd.daemon.handlers.signatures.claim import Refused
 
 KEPT_QUERIES_MAX = 256  # The service keeps the results of this many queries, and then drops the oldest.
 # Finished scripts whose results cannot be reported yet keep this much output in all. Beyond that, 8 KiB of each remain.
 HELD_OUTPUT_BYTES_MAX = 32 << 20
 POLL_INTERVAL_S = 0.1  # `KeptResults.wait` checks this often whether all scripts of a query have finished.
+
+
+def result_for_error(error: HandlerError) -> ProcessResult:
+    """Return the failed result that stands in for a run without an exit status."""
+    return replace(not_run(str(error)), refused=isinstance(error, Refused))
 
 
 def candidate_responses(results: Sequence[ProcessResult | None], in_order: bool) -> Iterator[tuple[int, bytes]]:

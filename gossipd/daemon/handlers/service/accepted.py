@@ -28,10 +28,10 @@ from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service.lookup import (
     choose_handler,
     configured_node_name,
-    file_with,
     find_handler,
     has_handler,
     read_handlers,
+    settings_files,
     verify_owner,
 )
 from gossipd.daemon.handlers.service.protocol import Request
@@ -41,6 +41,7 @@ from gossipd.daemon.state.files import replace_file
 from gossipd.errors import ConfigError
 
 _NODE_NAME = "node_name"  # Each stored handler with `signers` has the value of `node.name` under this key.
+_NEWER_DEFAULTS = {"signers": "", "after_s": AFTER_S, "remind_s": 0.0, "needs": ()}
 _SIGNERS_KEY = re.compile(r"""(?m)(?:^|[{,])[ \t]*["']?signers["']?[ \t]*=(?![ \t]*(?:""|'')[^"'])""")
 """This matches where a settings file, even an invalid one, sets `signers` to something other than an empty string."""
 
@@ -84,16 +85,11 @@ class AcceptedHandlers:
     def _record_of(self, handler: Handler) -> dict[str, Any]:
         """Return a handler as it is stored. Newer keys are omitted unless set, so that earlier versions can read it."""
         fields = asdict(handler)
-        if handler.after_s == AFTER_S:
-            del fields["after_s"]
-        if not handler.remind_s:
-            del fields["remind_s"]
-        if not handler.needs:
-            del fields["needs"]
+        for key, default in _NEWER_DEFAULTS.items():
+            if fields[key] == default:
+                del fields[key]
         if handler.signers:
             fields[_NODE_NAME] = self._node_name
-        else:
-            del fields["signers"]
         return fields
 
     def signed(self) -> tuple[Handler, ...]:
@@ -140,7 +136,8 @@ class AcceptedHandlers:
         """
         file = self._check_files.get(check)
         if not (file and has_handler(file, check)):
-            file = self._check_files[check] = file_with(self._paths, check)
+            having_it = (name for name in settings_files(self._paths, skipped=[]) if has_handler(name, check))
+            file = self._check_files[check] = next(having_it, "")
         return bool(file)
 
     def _may_have_gained_signers(self, accepted: Handler) -> bool:
@@ -151,7 +148,7 @@ class AcceptedHandlers:
         """
         if accepted.signers:
             return False
-        signed = [handler for handler in self._handlers if handler.signers]
+        signed = self.signed()
         current, _ = read_handlers(self._paths)
         if any(other.signers and other.script == accepted.script and other not in signed for other in current):
             return True
@@ -160,11 +157,9 @@ class AcceptedHandlers:
     def _count_signers_keys(self) -> int:
         """Return how often the readable settings files set `signers`, whether or not they can be parsed."""
         count = 0
-        for path in self._paths:
+        for name in settings_files(self._paths, skipped=[]):
             with suppress(ConfigError):
-                for name in config_files(path):
-                    with suppress(ConfigError):
-                        count += len(_SIGNERS_KEY.findall(read_text(name, errors="replace") + "\n"))
+                count += len(_SIGNERS_KEY.findall(read_text(name, errors="replace") + "\n"))
         return count
 
     def _reload_would_fail(self, uid: int) -> bool:

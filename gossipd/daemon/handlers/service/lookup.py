@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
 
 from gossipd.config.handlers import Handler
 from gossipd.config.loader import config_files, handlers_in, read_source
@@ -43,30 +42,23 @@ def find_handler(paths: Sequence[str], request: Request) -> Handler:
 def read_handlers(paths: Sequence[str]) -> tuple[list[Handler], list[str]]:
     """Return the handlers in all usable settings files, and an error message for each file that was skipped."""
     handlers: list[Handler] = []
-    skipped = []
-    for path in paths:
+    skipped: list[str] = []
+    for name in settings_files(paths, skipped):
         try:
-            names = config_files(path)
+            verify_owner(name)
+            handlers += handlers_in(name)
         except ConfigError as error:
             skipped.append(str(error))
-            continue
-        for name in names:
-            try:
-                verify_owner(name)
-                handlers += handlers_in(name)
-            except ConfigError as error:
-                skipped.append(str(error))
     return handlers, skipped
 
 
-def file_with(paths: Sequence[str], handler: Handler) -> str:
-    """Return the first usable settings file that has `handler`, or "" if none does."""
+def settings_files(paths: Sequence[str], skipped: list[str]) -> Iterator[str]:
+    """Yield the settings files, trusted or not. The error of a path that cannot be listed is added to `skipped`."""
     for path in paths:
-        with suppress(ConfigError):
-            for name in config_files(path):
-                if has_handler(name, handler):
-                    return name
-    return ""
+        try:
+            yield from config_files(path)
+        except ConfigError as error:
+            skipped.append(str(error))
 
 
 def has_handler(file: str, handler: Handler) -> bool:

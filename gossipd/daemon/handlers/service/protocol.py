@@ -7,7 +7,8 @@ four-byte big-endian integer. During an upgrade the two programs differ in versi
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import trio
@@ -42,6 +43,7 @@ SIGNERS_CHARACTERS_MAX = 500  # It has at most this much of each error, and no l
 ERROR_CHARACTERS_MAX = REPLY_BYTES_MAX // 8  # An error of this length fits into a reply, whatever its characters.
 VARIABLES_MAX = 1024  # Most variables are tags, and all tags of a node fit into 512 bytes.
 _LENGTH_BYTES = 4
+_READ_BYTES = 1 << 16
 _VARIABLE_NAME = re.compile(
     b"|".join([rb"SERF_[A-Z0-9_]*", REASON_VARIABLE, RPC_VARIABLE, STATE_VARIABLE, TEXT_VARIABLE])
 )
@@ -127,7 +129,7 @@ class Request:
 
 def decode_request(body: bytes) -> Request:
     """Decode a request, and drop all variables that a daemon may not set. Raises HandlerError if it is malformed."""
-    try:
+    with _decoding("request"):
         fields = unpack_map(body, items_max=2 * VARIABLES_MAX)
         signers = take_str(fields, b"Signers")
         return Request(
@@ -141,8 +143,6 @@ def decode_request(body: bytes) -> Request:
             signers=signers,
             claim=_take_claim(fields) if signers else None,
         )
-    except WireError as error:
-        raise HandlerError(f"malformed request: {error}") from None
 
 
 def _permitted_variables(variables: dict[bytes, bytes]) -> dict[bytes, bytes]:
@@ -176,10 +176,8 @@ def encode_signers_errors(errors: Mapping[str, str]) -> bytes:
 
 def decode_signers_errors(body: bytes) -> dict[str, str]:
     """Return the errors in a reply, by file of signers. Raises HandlerError if it is malformed."""
-    try:
+    with _decoding():
         return {to_text(path): to_text(text) for path, text in _take_bytes_map(unpack_map(body), b"Problems").items()}
-    except WireError as error:
-        raise HandlerError(f"malformed reply from gossipd-handlers.service: {error}") from None
 
 
 def encode_output(piece: Piece) -> bytes:
@@ -189,10 +187,8 @@ def encode_output(piece: Piece) -> bytes:
 
 def decode_output(body: bytes) -> Piece | None:
     """Return the piece in a reply, or None if an earlier service has refused the request. Raises HandlerError."""
-    try:
+    with _decoding():
         piece = take_bytes(unpack_map(body), b"Piece")
-    except WireError as error:
-        raise HandlerError(f"malformed reply from gossipd-handlers.service: {error}") from None
     return decode_piece(piece) if piece else None
 
 
@@ -203,10 +199,8 @@ def encode_tokens(tokens: Iterable[bytes]) -> bytes:
 
 def decode_tokens(body: bytes) -> list[bytes]:
     """Return the query tokens in a reply. Raises HandlerError if it is malformed."""
-    try:
+    with _decoding("list of queries from gossipd-handlers.service"):
         return [token for token in take_list(unpack_map(body), b"Tokens") if isinstance(token, bytes)]
-    except WireError as error:
-        raise HandlerError(f"malformed list of queries from gossipd-handlers.service: {error}") from None
 
 
 def encode_reply(result: ProcessResult | HandlerError) -> bytes:
@@ -219,19 +213,16 @@ def encode_reply(result: ProcessResult | HandlerError) -> bytes:
         if isinstance(result, Refused):
             fields["Refused"] = result.reason[:REASON_CHARACTERS_MAX]
             fields["CannotVerify"] = isinstance(result, CannotVerify)
-        return _framed(pack(fields))
-    return _framed(
-        pack(
-            {
-                "Status": max(result.status, 0),
-                "Signal": max(-result.status, 0),
-                "Output": result.output,
-                "Duration": result.duration_s,
-                "TimedOut": result.timed_out,
-                "LeftOut": result.left_out,
-            }
-        )
-    )
+    else:
+        fields = {
+            "Status": max(result.status, 0),
+            "Signal": max(-result.status, 0),
+            "Output": result.output,
+            "Duration": result.duration_s,
+            "TimedOut": result.timed_out,
+            "LeftOut": result.left_out,
+        }
+    return _framed(pack(fields))
 
 
 def decode_reply(body: bytes, *, is_signed: bool = False) -> ProcessResult:
@@ -240,7 +231,7 @@ def decode_reply(body: bytes, *, is_signed: bool = False) -> ProcessResult:
     Raises ServiceStopped if the service was stopped first, Refused if the script needs a signature that it has not
     accepted, and HandlerError for any other error or a malformed reply.
     """
-    try:
+    with _decoding():
         fields = unpack_map(body)
         if take_bool(fields, b"Stopped"):
             raise ServiceStopped()
@@ -260,8 +251,15 @@ def decode_reply(body: bytes, *, is_signed: bool = False) -> ProcessResult:
             timed_out=take_bool(fields, b"TimedOut"),
             left_out=take_uint(fields, b"LeftOut", 64),
         )
+
+
+@contextmanager
+def _decoding(what: str = "reply from gossipd-handlers.service") -> Iterator[None]:
+    """Turn a WireError in the block into a HandlerError that says what is malformed."""
+    try:
+        yield
     except WireError as error:
-        raise HandlerError(f"malformed reply from gossipd-handlers.service: {error}") from None
+        raise HandlerError(f"malformed {what}: {error}") from None
 
 
 def _framed(body: bytes) -> bytes:
@@ -285,7 +283,7 @@ async def _receive_exactly(stream: trio.SocketStream, count: int) -> bytes:
     data = bytearray()
     while len(data) < count:
         try:
-            part = await stream.receive_some(min(count - len(data), 1 << 16))
+            part = await stream.receive_some(min(count - len(data), _READ_BYTES))
         except trio.BrokenResourceError:
             part = b""
         if not part:

@@ -23,12 +23,11 @@ from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import CHECK, QUERY
 from gossipd.core.guard import Guard
 from gossipd.daemon.access import peer_credentials
-from gossipd.daemon.handlers.launch.launcher import Finish
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, RunOrder
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, STOP_SIGNAL_SKEW_S, ProcessResult, not_run
-from gossipd.daemon.handlers.launch.results import KeptResults
+from gossipd.daemon.handlers.launch.results import KeptResults, result_for_error
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service.accepted import AcceptedHandlers
 from gossipd.daemon.handlers.service.libraries import Libraries, file_id
@@ -49,7 +48,7 @@ from gossipd.daemon.handlers.service.protocol import (
     encode_tokens,
     receive_message,
 )
-from gossipd.daemon.handlers.signatures.claim import REFUSAL_LOG_INTERVAL_S, CannotVerify, Refused
+from gossipd.daemon.handlers.signatures.claim import REFUSAL_LOG_INTERVAL_S, CannotVerify, Claim, Refused
 from gossipd.daemon.log import output as logs
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.system.systemd import Notifier
@@ -266,10 +265,10 @@ class HandlerService:
                 raise HandlerError(f"more than {QUERY_INPUT_BYTES_MAX >> 20} MiB of payloads are waiting for scripts")
             result = await self._run_when_due(handler, request, uid)
         except HandlerError as error:
-            result = replace(not_run(str(error)), refused=isinstance(error, Refused))
+            result = result_for_error(error)
             raise
         except trio.Cancelled:
-            result = not_run(str(ServiceStopped()))
+            result = result_for_error(ServiceStopped())
             log.info("handler cancelled because the service is stopping %s", describe_request(request))
             raise
         finally:
@@ -294,7 +293,8 @@ class HandlerService:
     async def _run_now(self, handler: Handler, request: Request) -> ProcessResult:
         """Run the script, and log its result and the end of its output. Raises HandlerError if it cannot start."""
         description = f"{describe_request(request)} user={handler.user}"
-        finish = await self._start(handler, request)
+        claim = self._claim(request) if handler.signers else None
+        finish = await self._launcher.start(handler, request.variables, request.stdin, request.token, claim)
         # The daemon logs the rate-limited warning about this.
         result = await finish(handler.timeout_s, lambda: log.info("handler close to its timeout %s", description))
         if result.killed_by_stop_signal:
@@ -308,10 +308,8 @@ class HandlerService:
             log.info("| %s", line)
         return result
 
-    async def _start(self, handler: Handler, request: Request) -> Finish:
-        """Start the script, if it needs no signature or the request has a valid one. Raises HandlerError."""
-        if not handler.signers:
-            return await self._launcher.start(handler, request.variables, request.stdin, request.token)
+    def _claim(self, request: Request) -> Claim:
+        """Return the request's claim with root's own view of the node's name and handlers. Raises Refused."""
         if request.claim is None:
             raise Refused(
                 "this handler needs a signature, but gossipd has not loaded that setting; on this member, run: "
@@ -323,7 +321,7 @@ class HandlerService:
                 f"gossipd runs as {request.claim.node[:EVENT_NAME_MAX]!r}, but the settings files or the host name "
                 f"say {claim.node!r}; set node.name there, or restart gossipd"
             )
-        return await self._launcher.start_signed(handler, request.variables, request.stdin, request.token, claim)
+        return claim
 
     def _log_refusal(self, request: Request, refusal: Refused) -> None:
         """Log that a query was refused, unless one for the same script was logged recently."""

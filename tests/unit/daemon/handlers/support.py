@@ -55,8 +55,6 @@ class Run:
 class FakeLauncher(Launcher):
     """Records runs instead of starting processes. A script that is not given as an argument succeeds after 1 s."""
 
-    outlives_daemon = False
-
     def __init__(self, **scripts: Script) -> None:
         self.scripts = scripts
         self.runs: list[Run] = []
@@ -69,7 +67,7 @@ class FakeLauncher(Launcher):
     def starts(self) -> list[float]:
         return [run.start for run in self.runs]
 
-    async def start(self, handler, variables, stdin, token=b""):
+    async def start(self, handler, variables, stdin, token=b"", claim=None):
         script = self.scripts.get(handler.script, Script())
         run = Run(handler.script, variables, stdin, trio.current_time())
         self.runs.append(run)

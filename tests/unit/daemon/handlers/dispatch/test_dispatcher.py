@@ -418,11 +418,7 @@ async def test_the_queries_of_a_previous_daemon_are_resumed_only_if_a_handler_is
 )
 @in_virtual_time
 async def test_a_reported_result_is_discarded_unless_no_launcher_has_seen_the_query(signers, signature, discarded):
-    class Trusting(FakeLauncher):
-        async def start_signed(self, handler, variables, stdin, token, claim):
-            return await self.start(handler, variables, stdin, token)
-
-    engine, launcher = an_engine(), Trusting()
+    engine, launcher = an_engine(), FakeLauncher()
     handlers = [table(f"x{number}", ("query", ""), signers=path) for number, path in enumerate(signers)]
     async with running(engine, *handlers, launcher=launcher):
         emit(engine, replace(query(1), token=b"t", signature=signature))

@@ -126,14 +126,14 @@ async def test_an_answer_to_a_query_does_not_end_the_failures_for_events():
     handler = table("secret")
     engine, _, faults = following(handler)
     for event in (user("a"), user("a"), query(1)):
-        faults.note_result(handler, event, exited(1))
+        faults.of(handler).note_result(event, exited(1))
     assert reasons(engine) == ["handler 1 (*) keeps failing: its last run exited with status 1"]
 
 
 @in_virtual_time
 async def test_a_handler_keeps_its_failures_when_it_moves_and_a_duplicate_has_the_first_number():
     _, _, faults = following(ON_USER)
-    faults.note_result(ON_USER, user("a"), exited(1))
+    faults.of(ON_USER).note_result(user("a"), exited(1))
     faults.replace([table("other", ("user", "a"), ("query", "")), ON_USER, ON_USER])
     assert faults.failure_counts() == {"1 user:a,query": "0", "2 user": "1"}
 
@@ -143,18 +143,18 @@ async def test_a_signed_command_that_runs_ends_the_troubles_of_its_handler_even_
     handler = table("secret", ("query", "exec"), signers="/keys")
     engine, launcher, faults = following(handler)
     for _ in range(2):
-        faults.note_cannot_verify(handler, query(1), CannotVerify("ssh-keygen hangs"))
+        faults.of(handler).note_error(query(1), CannotVerify("ssh-keygen hangs"))
     launcher.error = "no signers"
-    faults.note_cannot_verify(handler, query(1), CannotVerify("no signers"))
+    faults.of(handler).note_error(query(1), CannotVerify("no signers"))
     assert reasons(engine) == [
         "handler 1 (query:exec) keeps failing: its last run could not be carried out",
         "handler 1 (query:exec) cannot be started",
     ]
     launcher.error = ""
-    faults.note_result(handler, query(1), exited(127))
+    faults.of(handler).note_result(query(1), exited(127))
     assert reasons(engine) == []
     faults.replace([])
-    faults.note_cannot_verify(handler, query(1), CannotVerify("no signers"))
+    faults.of(handler).note_error(query(1), CannotVerify("no signers"))
     assert reasons(engine) == []
 
 
@@ -163,16 +163,16 @@ async def test_the_errors_of_a_handler_that_cannot_be_started_are_a_second_troub
     handler = table("secret")
     engine, launcher, faults = following(handler)
     launcher.error = "there is no user ann"
-    faults.verify_can_run(handler)
+    faults.of(handler).verify_can_run()
     for event in (user("a"), JOIN, MemberEvent(MEMBERS, [])):
-        faults.note_error(handler, event, HandlerError(launcher.error))
+        faults.of(handler).note_error(event, HandlerError(launcher.error))
     stale = "handler 1 (*) has left its file out of date: its last run could not be carried out"
     assert reasons(engine) == ["handler 1 (*) cannot be started", stale]
     launcher.error = ""
     assert await after(engine, RECHECK_S - 1) == ["handler 1 (*) cannot be started", stale]
     assert await after(engine, 1) == [stale]
     for _ in range(2):
-        faults.note_error(handler, JOIN, HandlerError("lost"))
+        faults.of(handler).note_error(JOIN, HandlerError("lost"))
     assert reasons(engine) == [stale, "handler 1 (*) keeps failing: its last run could not be carried out"]
 
 
@@ -398,21 +398,21 @@ async def test_a_service_that_does_not_reply_is_a_trouble_and_is_asked_again_onl
 async def test_work_may_wait_for_twice_the_longest_success_of_a_script():
     _, _, faults = following(ON_USER)
     for status, duration_s in ((0, 50.0), (0, 10.0), (1, 500.0)):
-        faults.note_result(ON_USER, user("a"), ProcessResult(status, b"", duration_s, False))
-    assert [faults.patience_s(ON_USER, at_least_s) for at_least_s in (30, 101)] == [100, 101]
+        faults.of(ON_USER).note_result(user("a"), ProcessResult(status, b"", duration_s, False))
+    assert [faults.of(ON_USER).patience_s(at_least_s) for at_least_s in (30, 101)] == [100, 101]
 
 
 @in_virtual_time
 async def test_every_kind_of_trouble_ends_with_the_removal_of_its_handler():
     engine, launcher, faults = following(ON_USER)
     launcher.error = "there is no user ann"
-    faults.verify_can_run(ON_USER)
-    faults.note_dropped_event(ON_USER)
+    faults.of(ON_USER).verify_can_run()
+    faults.of(ON_USER).note_dropped_event()
     for event in (user("a"), user("a"), MemberEvent(MEMBERS, [])):
-        faults.note_result(ON_USER, event, exited(1))
+        faults.of(ON_USER).note_result(event, exited(1))
     assert len(reasons(engine)) == 4
     faults.replace([])
-    faults.note_error(ON_USER, MemberEvent(MEMBERS, []), HandlerError("lost"))
+    faults.of(ON_USER).note_error(MemberEvent(MEMBERS, []), HandlerError("lost"))
     assert reasons(engine) == []
 
 

@@ -95,7 +95,7 @@ async def test_an_unmet_need_is_a_fault_while_it_lasts_but_the_script_can_run(tm
     path = tmp_path / "secret"
     handler = needing(path)
     engine, _, faults = following(handler)
-    assert reasons(engine) and not faults.verify_can_run(handler)
+    assert reasons(engine) and not faults.of(handler).verify_can_run()
     path.write_text("x")
     assert not await after(engine, RECHECK_S + 0.1)
     path.unlink()

@@ -205,7 +205,7 @@ async def test_signers_that_the_service_cannot_use_fail_the_check_until_a_signed
     launcher = ServiceLauncher(listener.getsockname(), "")
 
     async def run(outcome: ProcessResult | HandlerError, handler=SIGNED) -> ProcessResult:
-        finish = await launcher.start_signed(handler, {}, b"", b"t", Claim(b"s", "ann", "", {}))
+        finish = await launcher.start(handler, {}, b"", b"t", Claim(b"s", "ann", "", {}))
         await reply_after(0, listener, outcome)
         return await finish(100, lambda: None)
 
@@ -228,7 +228,7 @@ async def test_a_signed_run_that_cannot_reach_the_service_marks_it_unavailable(l
     launcher = ServiceLauncher(listener.getsockname(), "")
     listener.close()
     with pytest.raises(ServiceUnreachable):
-        await launcher.start_signed(SIGNED, {}, b"", b"t", Claim(b"s", "ann", "", {}))
+        await launcher.start(SIGNED, {}, b"", b"t", Claim(b"s", "ann", "", {}))
     assert "Connection refused" in advice_text(launcher.unavailable_reason())
 
 
