@@ -23,55 +23,7 @@ SPLIT_REASON = "stopped responding at about the same time"
 SPLIT_ADVICE = advise("check what they have in common, such as a switch, a router or a power supply")
 
 
-class TroubleCause(StrEnum):
-    """The values of `cause` in docs/json.md. Programs depend on them."""
-
-    ADDRESS = "address"
-    ADVERTISE = "advertise"
-    ALERT = "alert"
-    CHECK = "check"
-    CLOCK = "clock"
-    CRASH = "crash"
-    DISK = "disk"
-    DOWN = "down"
-    DRAINED = "drained"
-    FLAPPING = "flapping"
-    HANDLER = "handler"
-    ISOLATED = "isolated"
-    KEY = "key"
-    LEFT_OUT = "left out"
-    LOSS = "loss"
-    MISSING = "missing"
-    NAME = "name"
-    OUTAGE = "outage"
-    OVERLOAD = "overload"
-    OWN_FIREWALL = "own firewall"
-    OWN_KEY = "own key"
-    OWN_OVERLOAD = "own overload"
-    PACKET_SIZE = "packet size"
-    REBOOT = "reboot"
-    REJECTED = "rejected"
-    RENAMED = "renamed"
-    RESOURCES = "resources"
-    RESTART = "restart"
-    SEEDS = "seeds"
-    SERVICE = "service"
-    SETTINGS = "settings"
-    SLOW = "slow"
-    SPLIT = "split"
-    STARTING = "starting"
-    STRANGER = "stranger"
-    SUBSYSTEM = "subsystem"
-    TCP = "tcp"
-    UDP_HERE = "udp here"
-    UDP_THERE = "udp there"
-    UNKNOWN = "unknown"
-    UNLISTED = "unlisted"
-    UNREACHABLE = "unreachable"
-    UNREACHED_SEED = "unreached seed"
-
-
-class CauseTraits(NamedTuple):
+class Traits(NamedTuple):
     """What a cause implies. Every rule that treats some causes alike reads this, instead of listing them."""
 
     is_harmless: bool = False
@@ -105,68 +57,90 @@ class CauseTraits(NamedTuple):
         return self.cuts_off or self.is_searching
 
 
+_ORDINARY = Traits()
 _MACHINES_DOWN = "their machines or their networks are down"
 
-CAUSES: dict[str, CauseTraits] = {
-    TroubleCause.ADDRESS: CauseTraits(prevents_joining=True),
-    TroubleCause.ADVERTISE: CauseTraits(
-        cuts_off=True, prevents_joining=True, common_reason="running, but not responding at their advertised addresses"
-    ),
-    TroubleCause.ALERT: CauseTraits(is_harmless=True, is_shared=False, has_private_advice=True),
-    TroubleCause.CHECK: CauseTraits(is_local_fault=True, concerns_service=True, has_private_advice=True),
-    TroubleCause.CLOCK: CauseTraits(
-        is_local_fault=True, common_reason="their clocks are wrong, so signed commands may be refused"
-    ),
-    TroubleCause.CRASH: CauseTraits(may_be_gone=True, is_logged=False, common_reason="gossipd is not running"),
-    TroubleCause.DISK: CauseTraits(is_local_fault=True),
-    TroubleCause.DOWN: CauseTraits(may_be_load=True, may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN),
-    TroubleCause.DRAINED: CauseTraits(is_harmless=True, concerns_service=True, is_logged=False),
-    TroubleCause.FLAPPING: CauseTraits(common_reason="have stopped responding repeatedly"),
-    TroubleCause.HANDLER: CauseTraits(is_local_fault=True, has_private_advice=True),
-    TroubleCause.ISOLATED: CauseTraits(cuts_off=True, prevents_joining=True, is_logged=False),
-    TroubleCause.KEY: CauseTraits(prevents_joining=True),
-    TroubleCause.LEFT_OUT: CauseTraits(is_harmless=True, is_shared=False, has_private_advice=True),
-    TroubleCause.LOSS: CauseTraits(may_be_load=True, common_reason="packets are lost"),
-    TroubleCause.MISSING: CauseTraits(may_be_gone=True),
-    TroubleCause.NAME: CauseTraits(is_local_fault=True, common_reason="other machines use the same names"),
-    TroubleCause.OUTAGE: CauseTraits(
-        concerns_service=True, is_logged=False, common_reason="{service} is down; no instance is up"
-    ),
-    TroubleCause.OVERLOAD: CauseTraits(may_be_load=True, common_reason="gossipd is overloaded or stalls"),
-    TroubleCause.OWN_FIREWALL: CauseTraits(cuts_off=True, prevents_joining=True),
-    TroubleCause.OWN_KEY: CauseTraits(cuts_off=True, prevents_joining=True),
-    TroubleCause.OWN_OVERLOAD: CauseTraits(),
-    TroubleCause.PACKET_SIZE: CauseTraits(
-        may_be_load=True, common_reason="small packets arrive, but large ones do not"
-    ),
-    TroubleCause.REBOOT: CauseTraits(may_be_gone=True),
-    TroubleCause.REJECTED: CauseTraits(cuts_off=True, prevents_joining=True),
-    TroubleCause.RENAMED: CauseTraits(may_be_gone=True, common_reason="their addresses now belong to other members"),
-    TroubleCause.RESOURCES: CauseTraits(is_local_fault=True),
-    TroubleCause.RESTART: CauseTraits(is_harmless=True),
-    TroubleCause.SEEDS: CauseTraits(is_searching=True, is_logged=False),
-    TroubleCause.SERVICE: CauseTraits(concerns_service=True, is_logged=False, common_reason="{service} is down"),
-    TroubleCause.SETTINGS: CauseTraits(is_local_fault=True),
-    TroubleCause.SLOW: CauseTraits(may_be_load=True, common_reason="round trips take longer than the probe timeout"),
-    TroubleCause.SPLIT: CauseTraits(may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN),
-    TroubleCause.STARTING: CauseTraits(is_searching=True, is_logged=False),
-    TroubleCause.STRANGER: CauseTraits(is_harmless=True),
-    TroubleCause.SUBSYSTEM: CauseTraits(is_local_fault=True),
-    TroubleCause.TCP: CauseTraits(may_be_load=True, common_reason="UDP works, but TCP does not"),
-    TroubleCause.UDP_HERE: CauseTraits(may_be_load=True),
-    TroubleCause.UDP_THERE: CauseTraits(may_be_load=True),
-    TroubleCause.UNKNOWN: CauseTraits(may_be_load=True, is_logged=False),
-    TroubleCause.UNLISTED: CauseTraits(cuts_off=True, prevents_joining=True),
-    TroubleCause.UNREACHABLE: CauseTraits(
-        may_be_load=True, cuts_off=True, prevents_joining=True, common_reason="cannot be reached at their addresses"
-    ),
-    TroubleCause.UNREACHED_SEED: CauseTraits(is_harmless=True, is_logged=False),
-}
+
+class TroubleCause(StrEnum):
+    """The values of `cause` in docs/json.md, each with its traits. Programs depend on the values."""
+
+    traits: Traits
+
+    def __new__(cls, value: str, traits: Traits = _ORDINARY) -> TroubleCause:
+        cause = str.__new__(cls, value)
+        cause._value_ = value
+        cause.traits = traits
+        return cause
+
+    ADDRESS = "address", Traits(prevents_joining=True)
+    ADVERTISE = (
+        "advertise",
+        Traits(
+            cuts_off=True,
+            prevents_joining=True,
+            common_reason="running, but not responding at their advertised addresses",
+        ),
+    )
+    ALERT = "alert", Traits(is_harmless=True, is_shared=False, has_private_advice=True)
+    CHECK = "check", Traits(is_local_fault=True, concerns_service=True, has_private_advice=True)
+    CLOCK = (
+        "clock",
+        Traits(is_local_fault=True, common_reason="their clocks are wrong, so signed commands may be refused"),
+    )
+    CRASH = "crash", Traits(may_be_gone=True, is_logged=False, common_reason="gossipd is not running")
+    DISK = "disk", Traits(is_local_fault=True)
+    DOWN = "down", Traits(may_be_load=True, may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN)
+    DRAINED = "drained", Traits(is_harmless=True, concerns_service=True, is_logged=False)
+    FLAPPING = "flapping", Traits(common_reason="have stopped responding repeatedly")
+    HANDLER = "handler", Traits(is_local_fault=True, has_private_advice=True)
+    ISOLATED = "isolated", Traits(cuts_off=True, prevents_joining=True, is_logged=False)
+    KEY = "key", Traits(prevents_joining=True)
+    LEFT_OUT = "left out", Traits(is_harmless=True, is_shared=False, has_private_advice=True)
+    LOSS = "loss", Traits(may_be_load=True, common_reason="packets are lost")
+    MISSING = "missing", Traits(may_be_gone=True)
+    NAME = "name", Traits(is_local_fault=True, common_reason="other machines use the same names")
+    OUTAGE = (
+        "outage",
+        Traits(concerns_service=True, is_logged=False, common_reason="{service} is down; no instance is up"),
+    )
+    OVERLOAD = "overload", Traits(may_be_load=True, common_reason="gossipd is overloaded or stalls")
+    OWN_FIREWALL = "own firewall", Traits(cuts_off=True, prevents_joining=True)
+    OWN_KEY = "own key", Traits(cuts_off=True, prevents_joining=True)
+    OWN_OVERLOAD = "own overload", Traits()
+    PACKET_SIZE = "packet size", Traits(may_be_load=True, common_reason="small packets arrive, but large ones do not")
+    REBOOT = "reboot", Traits(may_be_gone=True)
+    REJECTED = "rejected", Traits(cuts_off=True, prevents_joining=True)
+    RENAMED = "renamed", Traits(may_be_gone=True, common_reason="their addresses now belong to other members")
+    RESOURCES = "resources", Traits(is_local_fault=True)
+    RESTART = "restart", Traits(is_harmless=True)
+    SEEDS = "seeds", Traits(is_searching=True, is_logged=False)
+    SERVICE = "service", Traits(concerns_service=True, is_logged=False, common_reason="{service} is down")
+    SETTINGS = "settings", Traits(is_local_fault=True)
+    SLOW = "slow", Traits(may_be_load=True, common_reason="round trips take longer than the probe timeout")
+    SPLIT = "split", Traits(may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN)
+    STARTING = "starting", Traits(is_searching=True, is_logged=False)
+    STRANGER = "stranger", Traits(is_harmless=True)
+    SUBSYSTEM = "subsystem", Traits(is_local_fault=True)
+    TCP = "tcp", Traits(may_be_load=True, common_reason="UDP works, but TCP does not")
+    UDP_HERE = "udp here", Traits(may_be_load=True)
+    UDP_THERE = "udp there", Traits(may_be_load=True)
+    UNKNOWN = "unknown", Traits(may_be_load=True, is_logged=False)
+    UNLISTED = "unlisted", Traits(cuts_off=True, prevents_joining=True)
+    UNREACHABLE = (
+        "unreachable",
+        Traits(
+            may_be_load=True, cuts_off=True, prevents_joining=True, common_reason="cannot be reached at their addresses"
+        ),
+    )
+    UNREACHED_SEED = "unreached seed", Traits(is_harmless=True, is_logged=False)
 
 
-def traits_of(cause: str) -> CauseTraits:
+CAUSES: dict[str, Traits] = {cause: cause.traits for cause in TroubleCause}
+
+
+def traits_of(cause: str) -> Traits:
     """Return the row of `CAUSES` for `cause`. A cause that only a later version knows is an ordinary trouble."""
-    return CAUSES.get(cause, CauseTraits())
+    return CAUSES.get(cause, _ORDINARY)
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from gossipd.model.troubles import CAUSES, CauseTraits, Reason, TroubleCause, first_few, traits_of
+from gossipd.model.troubles import CAUSES, Reason, Traits, TroubleCause, first_few, traits_of
 from tests.support.paths import ROOT
 
 CUTS_OFF = {"advertise", "isolated", "own firewall", "own key", "rejected", "unlisted", "unreachable"}
@@ -27,8 +27,8 @@ LOGGED_ELSEWHERE = {
 
 def test_every_cause_has_a_row_and_an_unknown_one_is_an_ordinary_trouble():
     assert list(CAUSES) == list(TroubleCause)
-    assert traits_of("gremlins") == CauseTraits()
-    assert traits_of("disk") == CauseTraits(is_local_fault=True)
+    assert traits_of("gremlins") == Traits()
+    assert traits_of("disk") == Traits(is_local_fault=True)
 
 
 def test_the_causes_are_those_that_the_documentation_promises():
