@@ -9,13 +9,12 @@ from math import inf
 
 import pytest
 
-from gossipd.core.alerting import alerter, survey
+from gossipd.core.alerting import alerter, sightings, survey
 from gossipd.core.alerting.keepers import Keepers
+from gossipd.core.alerting.ledger import Ledger
 from gossipd.core.alerting.outbox import BACKLOG_MAX, LAST_RESORT_RETRY_S
 from gossipd.core.alerting.recovery import REBOOT_S, Outcome, Recovery
 from gossipd.core.alerting.survey import STARTUP_S
-from gossipd.core.alerts import sightings
-from gossipd.core.alerts.ledger import Ledger
 from tests.sim.histories import alerts
 from tests.sim.histories.alerts import AlertFleet
 from tests.sim.histories.checker import check_alerts, new_world, play_steps

@@ -23,11 +23,11 @@ from enum import Enum, auto
 from math import inf
 
 from gossipd.core.alerting.keepers import KEEPERS, Keepers
+from gossipd.core.alerting.ledger import Ledger
 from gossipd.core.alerting.outbox import Outbox
 from gossipd.core.alerting.reports import Report, State
+from gossipd.core.alerting.subjects import subject
 from gossipd.core.alerting.survey import Survey
-from gossipd.core.alerts.ledger import Ledger
-from gossipd.core.alerts.subjects import subject
 from gossipd.core.commands import CheckPaths
 from gossipd.core.diagnosis.diagnosis import UNUSUAL_MAX
 from gossipd.core.effects import Effect
@@ -93,8 +93,8 @@ class Alerter:
         self._polled_at = now
         self.next_poll = now + POLL_S
         self._members_version = self._node.members_version
-        self._survey.observe(troubles, now)
-        self.outbox.review(now, wall_time)
+        self._survey.observe(troubles, wall_time, now)
+        self.outbox.review()
         self._follow_work(now)
         is_blocked = self._phase is Phase.RUNNING or self._deferred_since < inf
         if is_blocked and now >= self._due_since + self._wait_for_turn_s() + RECORD_S:

@@ -7,12 +7,12 @@ from dataclasses import replace
 from math import inf
 
 from gossipd.core.alerting.keepers import KEEPERS, Keepers
+from gossipd.core.alerting.ledger import Alert, Ledger, Reported
 from gossipd.core.alerting.recovery import Recovery
 from gossipd.core.alerting.reports import Described, Report, State, describe, services_of
+from gossipd.core.alerting.sightings import QUIET_S, Sighting
+from gossipd.core.alerting.subjects import FAILURE, LOST, Subject, member_topics, subject
 from gossipd.core.alerting.survey import Survey
-from gossipd.core.alerts.ledger import Alert, Ledger, Reported
-from gossipd.core.alerts.sightings import QUIET_S, Sighting
-from gossipd.core.alerts.subjects import FAILURE, LOST, Subject, member_topics, subject
 from gossipd.model.incidents import GAP_MAX_S
 from gossipd.model.troubles import TroubleCause
 
@@ -22,7 +22,7 @@ ID_BYTES = 8
 
 
 class Outbox:
-    """Compares the sightings with the ledger. All methods refer to the time of the last `review`."""
+    """Compares the sightings with the ledger. All methods refer to the survey's last observation."""
 
     def __init__(self, survey: Survey, ledger: Ledger, keepers: Keepers, entropy: Callable[[int], bytes]) -> None:
         self.after_s = inf  # These two are the settings of the handler.
@@ -35,20 +35,17 @@ class Outbox:
         self._keepers = keepers
         self._entropy = entropy
         self._recovery = Recovery(survey)
-        self._now = 0.0
-        self._wall_time = 0.0
         self._ended: dict[str, set[Subject]] = {}  # By ID, for the alerts that this node may end.
         self._tried_at: dict[str, float] = {}  # By ID. A message that is always rejected must not block the others.
         keepers.on_merge = self._withdraw_lost_contacts
 
-    def review(self, now: float, wall_time: float) -> None:
-        self._now = now
-        self._wall_time = wall_time
+    def review(self) -> None:
+        now = self._survey.now
         self._withdraw_lost_contacts()
         self._sightings.set_reported(self._ledger.reported(), now)
         self.due = self._sightings.due(self.after_s, now)
         alerts = self._ledger.open_alerts()
-        self._recovery.review(alerts, now)
+        self._recovery.review(alerts)
         others = set(self._keepers.live_names()) - self._keepers.unable - {self._name} if alerts else ()
         self._ended = {
             alert.id: ended
@@ -74,13 +71,13 @@ class Outbox:
         alerts = [*self._ledger.unsent(), *(one for one in sent if one.id in self._ended or self._to_remind(one))]
         if self._tried_at and self._keepers.rank() >= KEEPERS:
             # Only keepers show that they are busy, so quick retries of hundreds of others would end in duplicates.
-            recent = {id for id, at in self._tried_at.items() if self._now < at + LAST_RESORT_RETRY_S}
+            recent = {id for id, at in self._tried_at.items() if self._survey.now < at + LAST_RESORT_RETRY_S}
             alerts = [alert for alert in alerts if alert.sender == self._name or alert.id not in recent]
         return sorted(alerts, key=lambda alert: self._tried_at.get(alert.id, -inf))
 
     def _to_remind(self, alert: Alert) -> list[Sighting]:
         """Return the subjects of a sent alert for which a reminder is due."""
-        if not self.remind_s or self._wall_time < alert.reported_at + self.remind_s:
+        if not self.remind_s or self._survey.wall_time < alert.reported_at + self.remind_s:
             return []
         lasting = [seen for seen in self._sightings.of(alert.subjects) if seen.ended is None and not seen.is_held]
         # If a later alert has reported a member's failure, that one has the reminders.
@@ -95,10 +92,11 @@ class Outbox:
             return
         # An outage names its instances, even those that planned work would keep quiet.
         out = {seen.topic.service for seen in self.due if seen.topic.aspect == TroubleCause.OUTAGE}
-        named = [seen for seen in self._sightings.unreported(self._now) if seen.is_held and seen.topic.service in out]
+        unreported = self._sightings.unreported(self._survey.now)
+        named = [seen for seen in unreported if seen.is_held and seen.topic.service in out]
         subjects = (seen.topic.subject for seen in (*self.due, *named))
-        self._add(subjects, (one.group for one in self._describe(self.due)), int(self._wall_time))
-        self.review(self._now, self._wall_time)
+        self._add(subjects, (one.group for one in describe(self._survey, self.due)), int(self._survey.wall_time))
+        self.review()
 
     def _add(self, subjects: Iterable[Subject], groups: Iterable[Reported], due_at: int, ended_at: int = 0) -> None:
         alert = Alert(self._entropy(ID_BYTES).hex(), self._name, frozenset(subjects), tuple(groups), is_sent=False)
@@ -117,7 +115,7 @@ class Outbox:
             if any(group.cause != TroubleCause.ISOLATED for group in alert.groups):
                 continue
             # Only a member that has stayed in touch with the cluster knows that it was the sender that was cut off.
-            is_witness = self._wall_time_of(self._survey.sees_cluster_since) <= alert.groups[0].since
+            is_witness = self._survey.wall_time_of(self._survey.sees_cluster_since) <= alert.groups[0].since
             if (is_witness and alert.sender != self._name and self._survey.is_drained(alert.sender)) or any(
                 alert.sender in group.members and abs(group.since - alert.groups[0].since) <= GAP_MAX_S
                 for other in self._ledger.open_alerts()
@@ -140,16 +138,13 @@ class Outbox:
         """Return when the last trouble of an alert ended or, if this process has not seen that, the best estimate."""
         ends = [seen.ended for seen in self._sightings.of(alert.subjects) if seen.ended is not None]
         if not ends:
-            return alert.ended_at or int(self._wall_time)
-        if self._wall_time_of(max(ends)) <= alert.ended_at + QUIET_S:
+            return alert.ended_at or int(self._survey.wall_time)
+        if self._survey.wall_time_of(max(ends)) <= alert.ended_at + QUIET_S:
             return alert.ended_at
         # The trouble of a member that stops is out of sight from then on, but has ended only with its return.
         names = (name for group in alert.groups if group.cause != TroubleCause.OUTAGE for name in group.members)
         members = filter(None, map(self._survey.member, names))
-        return int(self._wall_time_of(max(ends + [member.since for member in members])))
-
-    def _wall_time_of(self, monotonic_time: float) -> float:
-        return self._wall_time - self._now + monotonic_time
+        return int(self._survey.wall_time_of(max(ends + [member.since for member in members])))
 
     def _summarize_backlog(self) -> None:
         backlog = self._ledger.unsent()
@@ -168,10 +163,10 @@ class Outbox:
         self.record()
         self._record_ends()
         self._summarize_backlog()
-        self.review(self._now, self._wall_time)
+        self.review()
         for alert in self._waiting():
             if report := self._report(alert):
-                self._tried_at[alert.id] = self._now
+                self._tried_at[alert.id] = self._survey.now
                 return report
         return None
 
@@ -181,7 +176,7 @@ class Outbox:
         sightings = self._sightings.of(alert.subjects)
         if not alert.is_sent:
             state = State.BEGUN
-            current = [] if is_over else self._describe(sightings)
+            current = [] if is_over else describe(self._survey, sightings)
             details = {(group.cause, *group.members, *group.services): lines for group, lines in current}
             groups = [Described(one, details.get((one.cause, *one.members, *one.services), [])) for one in alert.groups]
         elif is_over:
@@ -189,10 +184,10 @@ class Outbox:
             groups = [Described(ending.group, []) for ending in endings]
         elif lasting := self._to_remind(alert):
             state = State.REMINDER
-            groups = self._describe(lasting)
+            groups = describe(self._survey, lasting)
         else:
             return None
-        rest = [seen for seen in self._sightings.present(self._now) if seen.topic.subject not in alert.subjects]
+        rest = [seen for seen in self._sightings.present(self._survey.now) if seen.topic.subject not in alert.subjects]
         if not is_over:
             shown = {
                 (group.cause, topic)
@@ -210,10 +205,7 @@ class Outbox:
     def _describe_others(self, sightings: Sequence[Sighting]) -> list[Reported]:
         """Describe what else is open. Unlike an alert, this text is never stored, so it may mention a pause."""
         is_paused = self._recovery.is_paused
-        groups = [group for group, _ in self._describe([seen for seen in sightings if not is_paused(seen)])]
-        for group, _ in self._describe([seen for seen in sightings if is_paused(seen)]):
+        groups = [group for group, _ in describe(self._survey, [seen for seen in sightings if not is_paused(seen)])]
+        for group, _ in describe(self._survey, [seen for seen in sightings if is_paused(seen)]):
             groups.append(group._replace(reason=f"{group.reason}, but not at the moment"))
         return groups
-
-    def _describe(self, sightings: Sequence[Sighting]) -> list[Described]:
-        return describe(self._survey, sightings, self._now, self._wall_time)

@@ -10,10 +10,9 @@ from collections.abc import Iterator
 from enum import Enum, auto
 from typing import NamedTuple
 
-from gossipd.core.alerting.survey import SETTLE_S, Survey
-from gossipd.core.alerts.ledger import Alert, Reported
-from gossipd.core.alerts.sightings import QUIET_S, Sighting
-from gossipd.core.alerts.subjects import (
+from gossipd.core.alerting.ledger import Alert, Reported
+from gossipd.core.alerting.sightings import QUIET_S, Sighting
+from gossipd.core.alerting.subjects import (
     FAILURE,
     INSTANCE,
     REACHABILITY,
@@ -23,6 +22,7 @@ from gossipd.core.alerts.subjects import (
     outage_topics,
     subject,
 )
+from gossipd.core.alerting.survey import SETTLE_S, Survey
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.table import ALIVE
 from gossipd.model.services.tags import ServiceState
@@ -51,21 +51,19 @@ class Recovery:
     def __init__(self, survey: Survey) -> None:
         self._survey = survey
         self._node = survey.node
-        self._now = 0.0
         self._left: set[str] = set()  # The members in open alerts that had left when they were last listed.
         self._unsettled: set[str] = set()  # The members with a trouble that may soon get an alert.
 
-    def review(self, alerts: list[Alert], now: float) -> None:
+    def review(self, alerts: list[Alert]) -> None:
         survey = self._survey
-        self._now = now
         named = {name for alert in alerts for group in alert.groups for name in group.members}
         members = {name: member for name in named if (member := survey.member(name))}
         self._left &= named - members.keys()
         self._left.update(name for name, one in members.items() if one.status == "left" and one.stop != StopKind.REBOOT)
         self._unsettled = {
             seen.topic.member
-            for seen in survey.sightings.unreported(now)
-            if seen.is_present(now)
+            for seen in survey.sightings.unreported(survey.now)
+            if seen.is_present(survey.now)
             and not survey.is_silenced(seen.topic, seen.trouble)
             and (not seen.is_held or survey.is_starting(seen.topic.member, seen.topic.service))
         }
@@ -73,11 +71,11 @@ class Recovery:
     def ended_subjects(self, alert: Alert) -> set[Subject]:
         """Return the subjects of an alert that are over, or for which its text no longer holds."""
         survey = self._survey
-        if self._now < survey.started_at + SETTLE_S:
+        if survey.now < survey.started_at + SETTLE_S:
             return set()
-        ended = {key for key in alert.subjects if survey.sightings.is_over(key, self._now)}
+        ended = {key for key in alert.subjects if survey.sightings.is_over(key, survey.now)}
         ended -= self._expected_again(alert, ended)
-        if self._now < survey.sees_cluster_since + SETTLE_S:
+        if survey.now < survey.sees_cluster_since + SETTLE_S:
             ended &= {topic.subject for group in alert.groups for topic in self._local_topics(group)}
         for group in alert.groups if ended else ():
             for service in group.services_down:
@@ -144,7 +142,7 @@ class Recovery:
 
     def _member_outcome(self, name: str, group: Reported) -> Outcome | None:
         """Return how the trouble of one member in a group has ended, or None if it may not have."""
-        now = self._now
+        now = self._survey.now
         member = self._survey.member(name)
         traits = traits_of(group.cause)
         topics = member_topics(name, group.cause, group.services)

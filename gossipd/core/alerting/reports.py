@@ -9,11 +9,11 @@ from enum import StrEnum
 from functools import cached_property
 from typing import NamedTuple
 
+from gossipd.core.alerting.ledger import Alert, Reported
 from gossipd.core.alerting.recovery import Ending
+from gossipd.core.alerting.sightings import Sighting
 from gossipd.core.alerting.survey import LOST_MAX, Survey
-from gossipd.core.alerts.ledger import Alert, Reported
-from gossipd.core.alerts.sightings import Sighting
-from gossipd.core.diagnosis.rules.rules import explain
+from gossipd.core.diagnosis.rules.troubles import explain
 from gossipd.core.serf.tags import decode_services, decode_tags
 from gossipd.core.swim.causes import Cause
 from gossipd.model.advice import Advice, advice_text, advise, command
@@ -66,7 +66,7 @@ class _Member:
         return decode_tags(self.meta)
 
 
-def describe(survey: Survey, sightings: Sequence[Sighting], now: float, wall_time: float) -> list[Described]:
+def describe(survey: Survey, sightings: Sequence[Sighting]) -> list[Described]:
     """Group the troubles of these sightings as `gossipctl status` does, without the members that they do not name."""
     if not sightings:
         return []
@@ -77,7 +77,7 @@ def describe(survey: Survey, sightings: Sequence[Sighting], now: float, wall_tim
         by_trouble.setdefault(identity, []).append(seen)
     troubles = [_narrowed(survey, same) for same in by_trouble.values()]
     members = [_Member(one.name, one.status, one.since, one.meta) for one in survey.node.members()]
-    return [_described(survey, group, wall_time - now) for group in group_troubles(troubles, members, now)]
+    return [_described(survey, group) for group in group_troubles(troubles, members, survey.now)]
 
 
 def services_of(survey: Survey, names: Iterable[str]) -> list[str]:
@@ -119,7 +119,7 @@ def _lost_contact(survey: Survey, trouble: Trouble) -> Trouble:
     return Trouble(trouble.cause, trouble.members, trouble.since, reason, advice, services=services)
 
 
-def _described(survey: Survey, group: TroubleGroup[Trouble], wall_offset_s: float) -> Described:
+def _described(survey: Survey, group: TroubleGroup[Trouble]) -> Described:
     own = survey.node.name
     # A member words its own faults. Clocks are compared by the observer.
     is_members_text = traits_of(group.cause).is_local_fault and group.cause != TroubleCause.CLOCK
@@ -128,7 +128,7 @@ def _described(survey: Survey, group: TroubleGroup[Trouble], wall_offset_s: floa
     lines = [tag.describe(len(group.members)) for tag in group.shared_tags]
     lines += [with_observer(line, own) for line in group.own_reasons()]
     lines += [group.describe_outages(), *(_advice_line(advice, own) for advice in group.advice)]
-    reported = Reported(group.cause, group.members, services, int(group.since + wall_offset_s), reason)
+    reported = Reported(group.cause, group.members, services, int(survey.wall_time_of(group.since)), reason)
     return Described(reported, [*filter(None, lines)])
 
 

@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from math import inf
 
-from gossipd.core.alerts.sightings import Sightings
-from gossipd.core.alerts.subjects import FAILURE, REACHABILITY, Topic, subject, topics_of
+from gossipd.core.alerting.sightings import Sightings
+from gossipd.core.alerting.subjects import FAILURE, REACHABILITY, Topic, subject, topics_of
 from gossipd.core.node import Node
 from gossipd.core.serf.tags import decode_services, decode_tags
 from gossipd.core.services.troubles import has_left, service_troubles
@@ -39,18 +39,20 @@ class Survey:
         self._doubtful: list[str] = []  # The failed members that may be alive, unless this node is isolated.
         self.started_at = now
         self.sees_cluster_since = inf
-        self._now = now
+        self.now = now  # The time of the last observation, on both clocks.
+        self.wall_time = 0.0
         self._silences: Sequence[Silence] = ()
         self._members_version = -1
         self._catalog: Catalog[Member] | None = None
         # By new member and time of its join: the services that have come up, and the metadata that was last examined.
         self._came_up: dict[tuple[str, float], tuple[tuple[str, ...], bytes | None]] = {}
 
-    def observe(self, troubles: Sequence[Trouble], now: float) -> None:
+    def observe(self, troubles: Sequence[Trouble], wall_time: float, now: float) -> None:
         """Take `troubles` as all that `gossipctl status` would show now."""
         node = self.node
-        was_stalled = now > self._now + SETTLE_S
-        self._now = now
+        was_stalled = now > self.now + SETTLE_S
+        self.now = now
+        self.wall_time = wall_time
         self._silences = node.silences.active(now)
         self._follow_members()
         troubles = [one for one in troubles if not traits_of(one.cause).is_harmless]
@@ -75,8 +77,11 @@ class Survey:
             if trouble.cause is TroubleCause.FLAPPING and now < self.started_at + SETTLE_S:
                 self.sightings.backdate(subject(node.name), trouble.since)
 
+    def wall_time_of(self, monotonic_time: float) -> float:
+        return self.wall_time - self.now + monotonic_time
+
     def is_changing(self) -> bool:
-        return bool(self._came_up) or self.sightings.is_changing(self._now)
+        return bool(self._came_up) or self.sightings.is_changing(self.now)
 
     def has_doubts(self) -> bool:
         """Return True if it will soon be clearer which members have failed."""
@@ -120,7 +125,7 @@ class Survey:
         previous = self._came_up
         self._came_up = {}
         for member in members:
-            age_s = self._now - member.since
+            age_s = self.now - member.since
             if age_s >= STARTUP_S or member.status != "alive":
                 continue
             key = member.name, member.since
@@ -149,14 +154,14 @@ class Survey:
         self.lost = sorted({*listed, *node.departures.missing} - {node.name})
         rest = [one for one in troubles if not is_alone(one)]
         if self.lost:
-            self.last_lost_at = self._now
+            self.last_lost_at = self.now
             return [*rest, replace(alone, cause=TroubleCause.ISOLATED, members=tuple(self.lost[:LOST_MAX]))]
         return rest if any(one.status == "left" for one in node.departures) else troubles
 
     def _maybe_alive(self) -> list[Member]:
         """Return the members whose services may be up. A failure that is old enough for an alert counts as real."""
         failures = self.sightings.of(subject(name, FAILURE) for name in self._doubtful)
-        old = {seen.topic.member for seen in failures if seen.ended is None and self._now >= seen.began + RETURN_S}
+        old = {seen.topic.member for seen in failures if seen.ended is None and self.now >= seen.began + RETURN_S}
         names = [*self.lost, *(name for name in self._doubtful if name not in old)]
         unlisted = (one for one in self.node.unlisted() if one.status != "left")
         return [*filter(None, map(self.member, names)), *unlisted]
@@ -167,7 +172,7 @@ class Survey:
             return []
 
         def since(similar: SimilarInstances[Member]) -> float:
-            return self._now if similar.member.status == "alive" else min(one.since for one in similar.members)
+            return self.now if similar.member.status == "alive" else min(one.since for one in similar.members)
 
         troubles = service_troubles(self.catalog(), self.node.name, {}, since, sees_cluster=True)
         announced = (one for member in self._maybe_alive() for one in decode_services(member.meta))

@@ -9,7 +9,6 @@ import zlib
 from collections.abc import Callable
 from typing import NamedTuple
 
-from gossipd.core.alerts.ledger import BYTES_MAX
 from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.memberlist import Memberlist
@@ -20,6 +19,9 @@ from gossipd.core.wire.messages import Ack, Message, Ping
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
 
+BYTES_MAX = 128_000
+PACKED_BYTES_MAX = 60_000
+"""The limits on an encoded ledger, and on a compressed one, which must fit a TCP ping."""
 TIMEOUT_S = 3.0
 REQUESTS_PER_S = 5.0
 REQUESTS_AT_ONCE = 50

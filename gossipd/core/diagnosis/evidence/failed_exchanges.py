@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Mapping
 
 from gossipd.core.addresses import Address
+from gossipd.core.diagnosis.paths.judge import describe
+from gossipd.core.diagnosis.paths.path import Path
 from gossipd.core.diagnosis.rules import wording
-from gossipd.core.diagnosis.rules.results import describe
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.state import MemberStates
 from gossipd.model.troubles import Trouble, TroubleCause, first_few
@@ -20,8 +21,9 @@ FAILURES_KEPT = 8
 class FailedExchanges:
     """The push/pulls with live members that have broken off since the last one that succeeded."""
 
-    def __init__(self, states: MemberStates) -> None:
+    def __init__(self, states: MemberStates, paths: Mapping[str, Path]) -> None:
         self._states = states
+        self._paths = paths
         self._failures: deque[tuple[float, Address, ExchangeFailure]] = deque(maxlen=FAILURES_KEPT)
 
     def note(self, peer: Address, failure: ExchangeFailure | None, now: float) -> None:
@@ -32,12 +34,11 @@ class FailedExchanges:
         elif failure.is_cut and states.members.is_up_at(peer):
             self._failures.append((now, peer, failure))
 
-    def discard(self, explained: Collection[Address]) -> None:
-        """Forget the failures with members about which a test has found out more."""
-        self._failures = deque((one for one in self._failures if one[1] not in explained), maxlen=FAILURES_KEPT)
-
     def troubles(self) -> list[Trouble]:
         """Return one trouble of this machine, unless a single member could be to blame. Otherwise return none."""
+        # The failures with members about which a test has found out more are forgotten.
+        explained = {path.address for path in self._paths.values() if path.finding}
+        self._failures = deque((one for one in self._failures if one[1] not in explained), maxlen=FAILURES_KEPT)
         if len(self._failures) < FAILURES_MIN:
             return []
         members = self._states.members

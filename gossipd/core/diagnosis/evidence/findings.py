@@ -6,12 +6,12 @@ from math import inf
 
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis.evidence.signs import SIGN_KEPT_S, Sign, Signs
+from gossipd.core.diagnosis.paths.judge import explain_running, failed_ping
 from gossipd.core.diagnosis.paths.messages import Hint
-from gossipd.core.diagnosis.paths.path import Outcome, Path, Result, Symptom, Test
+from gossipd.core.diagnosis.paths.path import Path, Result, Symptom, Test
 from gossipd.core.diagnosis.paths.tester import Tester
 from gossipd.core.diagnosis.rules import wording
 from gossipd.core.diagnosis.rules.blame import MemberFinding
-from gossipd.core.diagnosis.rules.results import explain_running
 from gossipd.core.failures import FailureKind
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.swim.causes import Cause
@@ -178,10 +178,10 @@ class Findings:
     def _running(self, member: Member, sign: Sign, since: float) -> Result:
         path = self._tester.paths.get(member.name)
         failure = path.connections.all[-1].failure if path and path.connections.all else None
-        cause, observed, symptom = explain_running(member.address, sign, failure)
-        if cause is TroubleCause.UNREACHABLE and failure and failure.kind is FailureKind.READ_TIMEOUT:
-            return Result(Test.PING, Outcome.FAILED, wording.OVERLOADED, TroubleCause.OVERLOAD, since)
-        return Result(Test.PING, Outcome.FAILED, observed, cause, since, symptom)
+        finding = explain_running(member.address, sign, failure)
+        if finding.cause is TroubleCause.UNREACHABLE and failure and failure.kind is FailureKind.READ_TIMEOUT:
+            finding = failed_ping(TroubleCause.OVERLOAD, wording.OVERLOADED)
+        return finding._replace(since=since)
 
     def _with_shared_address(self, found: MemberFinding) -> MemberFinding:
         """Add to the finding of a member that does not respond that another member has its address, if that is so."""
@@ -197,8 +197,7 @@ class Findings:
             return found
         sign = self._signs.by_name(found.name)
         if self._is_elsewhere(found.address, sign):
-            cause, observed, _ = explain_running(found.address, sign)
-            finding = finding._replace(cause=cause, observed=observed, symptom=None)
+            finding = explain_running(found.address, sign)._replace(since=finding.since)
         elif finding.cause is TroubleCause.UNREACHABLE and finding.symptom in (None, Symptom.OTHER_LISTENER):
             finding = finding._replace(symptom=Symptom.ADDRESS_TAKEN)
         return found._replace(result=finding._replace(observed=finding.observed + remark))
@@ -216,8 +215,7 @@ class Findings:
                 continue
             finding = self._finding_of(name, now)
             if finding is None or finding.test is not Test.PING or finding.cause in _ENDED_BY_ANY_SIGN:
-                cause, observed, _ = explain_running(address, sign)
-                finding = Result(Test.PING, Outcome.FAILED, observed, cause, failed_at)
+                finding = explain_running(address, sign)._replace(since=failed_at)
             found = self._with_shared_address(
                 MemberFinding(name, address, finding, self._tester.has_control(name, finding))
             )

@@ -1,4 +1,4 @@
-"""The observations of the network path between this node and one member. results.py interprets them."""
+"""The observations of the network path between this node and one member. judge.py interprets them."""
 
 from __future__ import annotations
 
@@ -130,12 +130,8 @@ class Trials:
 
     def unanswered(self) -> list[Trial]:
         """Return the trials after the last one that passed, oldest first."""
-        trials = []
-        for trial in reversed(self.all):
-            if trial.passed:
-                break
-            trials.append(trial)
-        return trials[::-1]
+        latest_first = list(takewhile(lambda trial: not trial.passed, reversed(self.all)))
+        return latest_first[::-1]
 
     def failures(self, sent_by: float) -> list[Trial]:
         """Return the unanswered trials that have failed explicitly, or were sent no later than `sent_by`."""
@@ -176,3 +172,15 @@ class Path:
     has_control: bool = False  # By then, another member had passed the same test since the finding began.
     lossy_at: float = -inf  # The last time that a round ended with many lost pings, but too few for a finding.
     passed_at: dict[Test, float] = field(default_factory=dict)  # When each test last passed in a way fit for a control.
+
+    def report_since(self, since: float) -> PathReport | None:
+        return self.report if self.report_at >= since else None
+
+    def could_report_since(self, since: float) -> bool:
+        """Return True if the member has responded to a trial that asks for a report, with or without one."""
+        return self.padded.passed_since(since) or self.connections.passed_since(since)
+
+    def best_connection(self, since: float) -> Trial | None:
+        """Return a connection opened since `since` that has passed, or else the last one that has failed, or None."""
+        ended = [trial for trial in self.connections.all if trial.sent >= since and trial.ended < inf]
+        return next((trial for trial in ended if trial.passed), ended[-1] if ended else None)

@@ -18,10 +18,10 @@ from math import inf
 
 from gossipd.core.addresses import Address
 from gossipd.core.commands import PathResult, PathTest
+from gossipd.core.diagnosis.paths.judge import CONTROL_ACKS, LOSSY_EVIDENCE, Judge, describe
 from gossipd.core.diagnosis.paths.path import TESTS, Outcome, Path, Result, Test
 from gossipd.core.diagnosis.paths.tester import Tester, until_first_failure
 from gossipd.core.diagnosis.rules import wording
-from gossipd.core.diagnosis.rules.results import CONTROL_ACKS, LOSSY_EVIDENCE, Judge, describe
 from gossipd.core.effects import Effect, OpenExchange, Reply
 from gossipd.core.swim.config import SwimConfig
 from gossipd.errors import CommandError
@@ -194,7 +194,7 @@ class Rounds:
 
     def _keeps_up(self, path: Path, since: float) -> bool:
         """Return True if the member's responses in this round show that many pings will not overload it."""
-        report = path.report if path.report_at >= since else None
+        report = path.report_since(since)
         if (report and report.is_behind) or len(path.pings.unanswered()) >= UNANSWERED_MAX:
             return False
         rtts = [trial.rtt_s for trial in path.round_trips if trial.sent >= since]
@@ -205,8 +205,7 @@ class Rounds:
         if rtts[-1] <= QUICK_ACK_S:
             return True
         # The member is far away or slow. If it is slow, it says so in its report.
-        has_been_asked = path.padded.passed_since(since) or path.connections.passed_since(since)
-        return has_been_asked and rtts[-1] <= min(min(rtts) + QUICK_ACK_S, self._config.probe_timeout_s)
+        return path.could_report_since(since) and rtts[-1] <= min(min(rtts) + QUICK_ACK_S, self._config.probe_timeout_s)
 
     def _send_trials(self, current: _Round, judge: Judge, tests: list[Test], keeps_up: bool, out: list[Effect]) -> None:
         """Send those trials for the open `tests` that are due."""
@@ -243,17 +242,14 @@ class Rounds:
 
         # Every other trial is followed by a small ping, which shows that the member was responding at the time.
         needs_pings = Test.PING in tests or Test.LOSS in tests
-        if needs_pings and keeps_up and self._wants_many_pings(current, judge):
+        has_time_to_see_loss = now + judge.wait_s < current.ends
+        if needs_pings and keeps_up and has_time_to_see_loss and current.may_ping(path):
             for _ in range(PINGS_PER_STEP if current.commands else 1):
                 tester.ping(path, now, out)
         elif len(out) > effects_before or (
             (needs_pings or Test.DELAY in tests) and path.pings.last_sent <= due and current.may_ping(path)
         ):
             tester.ping(path, now, out)
-
-    def _wants_many_pings(self, current: _Round, judge: Judge) -> bool:
-        """Return True while there is time to find out whether a ping is lost."""
-        return current.may_ping(judge.path) and judge.now + judge.wait_s < current.ends
 
     def _end(self, current: _Round, now: float, out: list[Effect]) -> None:
         """Record the findings of a round, and reply to its commands."""
@@ -291,8 +287,8 @@ def _summarize(path: Path, results: list[Result], since: float, needs_clock: boo
         result = by_test.get(test)
         if test is Test.CLOCK and not (needs_clock or (path.report and path.report.clock.is_needed)):
             continue
-        if test is Test.TCP and not responds and (connection := _last_connection(path, since)):
-            tests.append(connection)
+        if test is Test.TCP and not responds and (connection := path.best_connection(since)):
+            tests.append(PathTest(test.value, connection.passed, describe(connection.failure)))
         elif result is None or (result.outcome is Outcome.OPEN and not responds and test is not Test.PING):
             tests.append(PathTest(test.value, None, wording.SKIPPED_AFTER_FAILURE))
         else:
@@ -302,12 +298,3 @@ def _summarize(path: Path, results: list[Result], since: float, needs_clock: boo
     is_reached = path.incoming_udp.passed_since(since) or path.incoming_tcp.passed_since(since)
     seen_from = path.report.seen_from if path.report and path.report_at >= since else ""
     return PathResult(path.name, path.address, tuple(tests), is_listed and is_reached, seen_from)
-
-
-def _last_connection(path: Path, since: float) -> PathTest | None:
-    """Return the result of TCP for a member that acknowledges no ping, or None if no connection has ended."""
-    ended = [trial for trial in path.connections.all if trial.sent >= since and trial.ended < inf]
-    if not ended:
-        return None
-    trial = next((trial for trial in ended if trial.passed), ended[-1])
-    return PathTest(Test.TCP.value, trial.passed, describe(trial.failure))

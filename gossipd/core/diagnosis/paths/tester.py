@@ -15,6 +15,7 @@ from random import Random
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis.evidence.hints import Hints
 from gossipd.core.diagnosis.evidence.signs import Signs
+from gossipd.core.diagnosis.paths.judge import PADDED_BELOW_BYTES, Judge
 from gossipd.core.diagnosis.paths.messages import (
     TCP_PADDING_BYTES_MAX,
     ClockReading,
@@ -24,7 +25,6 @@ from gossipd.core.diagnosis.paths.messages import (
     encode_request,
 )
 from gossipd.core.diagnosis.paths.path import TESTS, Outcome, Path, Result, Test, Trial
-from gossipd.core.diagnosis.rules.results import PADDED_BELOW_BYTES, Judge
 from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.memberlist import Memberlist
@@ -53,21 +53,12 @@ class Tester:
 
     __test__ = False  # pytest would take the class for a group of tests.
 
-    def __init__(
-        self,
-        memberlist: Memberlist,
-        signs: Signs,
-        hints: Hints,
-        rng: Random,
-        on_report: Callable[[str, PathReport, float], None],
-    ) -> None:
-        """`on_report` is called with (member name, report, now) for each report that arrives."""
+    def __init__(self, memberlist: Memberlist, signs: Signs, hints: Hints, rng: Random) -> None:
         self._memberlist = memberlist
         self._config = memberlist.config
         self._signs = signs
         self._hints = hints
         self._rng = rng
-        self._on_report = on_report
         self._awaited: dict[int, tuple[Path, Trial, bool]] = {}  # By sequence number. The flag marks a direct ping.
         self.paths: dict[str, Path] = {}
         self._timely_acks: dict[str, float] = {}  # The last two members that acknowledged a probe in time.
@@ -193,14 +184,18 @@ class Tester:
                 trial.failure = ExchangeFailure.bad_reply(error)
 
     def _record_report(self, path: Path, report: PathReport, request: Trial, now: float) -> None:
-        """Record the report with which the member responded to `request`."""
+        """Record the report with which the member responded to `request`. It replaces the hints about the member."""
         path.report = report
         path.report_at = now
         is_listed = report.listed_at == format_address(self._memberlist.local.address)
         path.listings.add(Trial(request.sent, now if is_listed else inf))
         if report.calls_back and not path.incoming_tcp.passed_since(request.sent):
             path.incoming_tcp.add(Trial(request.sent))
-        self._on_report(path.name, report, now)
+        if report.listed_at:
+            self._hints.replace_troubles(path.name, report.troubles, now)
+
+    def recent_reports(self, age_max_s: float, now: float) -> list[PathReport]:
+        return [path.report for path in self.paths.values() if path.report and now < path.report_at + age_max_s]
 
     def on_echo(self, ping: Ping, now: float) -> None:
         """Record that the ping of a trial has arrived at this node itself, perhaps from another of its addresses."""

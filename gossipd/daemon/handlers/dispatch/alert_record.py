@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import trio
 
-from gossipd.core.alerts.ledger import Ledger
+from gossipd.core.alerting.ledger import Ledger
 from gossipd.daemon.state.files import read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
 from gossipd.daemon.system.threads import in_thread

@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from time import localtime, strftime
 
 from gossipd.base.text import format_duration, printable, rfc3339
+from gossipd.core.alerting.ledger import Alert, Reported
 from gossipd.core.alerting.recovery import Ending, Outcome
 from gossipd.core.alerting.reports import Described, Report, State, with_observer
-from gossipd.core.alerts.ledger import Alert, Reported
-from gossipd.core.alerts.sightings import QUIET_S
+from gossipd.core.alerting.sightings import QUIET_S
 from gossipd.core.events import TroubleEvent
 from gossipd.model.troubles import NAMES_SHOWN, TroubleCause, first_few, traits_of
 

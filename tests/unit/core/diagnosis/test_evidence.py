@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from gossipd.core.diagnosis.evidence.failed_exchanges import FAILURES_MIN
+from gossipd.core.diagnosis.paths.judge import CLOCK_DIFFERENCE_MAX_S
 from gossipd.core.diagnosis.paths.messages import TCP_PADDING_BYTES_MAX, ClockReading, Hint
 from gossipd.core.diagnosis.paths.tester import BEHIND_FRESH_S
-from gossipd.core.diagnosis.rules.results import CLOCK_DIFFERENCE_MAX_S
-from gossipd.core.diagnosis.rules.rules import UNDECIDED_KEPT_S
+from gossipd.core.diagnosis.rules.troubles import UNDECIDED_KEPT_S
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.probe_history import BEHIND_TIMERS
 from gossipd.model.troubles import TroubleCause

@@ -136,9 +136,7 @@ def test_a_packet_from_an_address_is_no_sign_of_life_if_another_member_or_this_n
 
 def test_paths_and_awaited_acks_are_limited():
     bench = Bench()
-    tester = Tester(
-        bench.memberlist, Signs(bench.states), Hints(bench.states, Random(1)), Random(1), lambda name, report, now: None
-    )
+    tester = Tester(bench.memberlist, Signs(bench.states), Hints(bench.states, Random(1)), Random(1))
     for number in range(PATHS_MAX + 1):
         path = tester.path(f"n{number}", NON_MEMBER, float(number))
     assert len(tester.paths) == PATHS_MAX == 64 and "n0" not in tester.paths

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
-from typing import NamedTuple
 
 from gossipd.base.text import format_duration
 from gossipd.core.addresses import Address, format_address
@@ -51,14 +50,6 @@ NO_ROUTE_ERROR = "ENETUNREACH"
 
 _CONNECT_FAILURES = (FailureKind.REFUSED, FailureKind.CONNECT_TIMEOUT, FailureKind.CONNECT_ERROR)
 _WRONG_REPLIES = (FailureKind.BAD_REPLY, FailureKind.REMOTE_ERROR)
-
-
-class Explained(NamedTuple):
-    """The reason why a member acknowledges no ping."""
-
-    cause: TroubleCause
-    observed: Reason
-    symptom: Symptom | None = None
 
 
 @dataclass(frozen=True)
@@ -122,6 +113,10 @@ class Judge:
         rtts = [trial.rtt_s for trial in acked]
         return cause is TroubleCause.TCP and bool(rtts) and _median(rtts[-LATE_ACKS:]) > min(rtts) + BEHIND_S
 
+    @property
+    def _own(self) -> str:
+        return format_address(self.own_address)
+
     @cached_property
     def wait_s(self) -> float:
         """The time after which a ping without an ack counts as lost."""
@@ -140,26 +135,21 @@ class Judge:
         lost = path.pings.failures(self.now - self.wait_s)
         if len(lost) < SILENT_PINGS and path.pings.passed_since(self.since):
             return Result(Test.PING, Outcome.PASSED, wording.ACKNOWLEDGED)
-        explanation = None
-        if len(lost) >= SILENT_PINGS and lost[-1].sent >= self.since:
-            explanation = self._explain_silence(lost)
-        if explanation is None:
-            return Result(Test.PING, Outcome.OPEN, wording.NO_ACK_YET)
-        cause, observed, symptom = explanation
-        return Result(Test.PING, Outcome.FAILED, observed, cause, lost[0].sent, symptom)
+        if len(lost) >= SILENT_PINGS and lost[-1].sent >= self.since and (finding := self._explain_silence(lost)):
+            return finding._replace(since=lost[0].sent)
+        return Result(Test.PING, Outcome.OPEN, wording.NO_ACK_YET)
 
-    def _explain_silence(self, lost: list[Trial]) -> Explained | None:
+    def _explain_silence(self, lost: list[Trial]) -> Result | None:
         """Return why the pings `lost` got no ack, and what was observed, or None if more trials are needed."""
         path = self.path
         silent_from = max(self.since, lost[1].sent)
         if path.send_error == FIREWALL_ERROR and path.send_error_at >= silent_from:
-            return Explained(TroubleCause.OWN_FIREWALL, wording.LOCAL_FIREWALL)
+            return failed_ping(TroubleCause.OWN_FIREWALL, wording.LOCAL_FIREWALL)
         if path.send_error == NO_ROUTE_ERROR and path.send_error_at >= silent_from:
-            return Explained(TroubleCause.UNREACHABLE, wording.NO_ROUTE, Symptom.NO_ROUTE)
-        ended = [trial for trial in path.connections.all if trial.sent >= silent_from and trial.ended <= self.now]
-        if self.config.tcp_pings and not ended:
+            return failed_ping(TroubleCause.UNREACHABLE, wording.NO_ROUTE, Symptom.NO_ROUTE)
+        connection = path.best_connection(silent_from)
+        if self.config.tcp_pings and connection is None:
             return None
-        connection = next((trial for trial in ended if trial.passed), ended[-1] if ended else None)
         failure = connection.failure if connection else None
         sign = lost[-1].sign
         has_sign = sign.at > max(lost[1].sent, self.now - SIGN_KEPT_S)
@@ -183,21 +173,21 @@ class Judge:
                     return explained._replace(symptom=Symptom.ONLY_THIS_PATH)
                 return explained
             observed = wording.RESPONDS_TO_OTHERS.format(where=where) + seen
-            return Explained(TroubleCause.UNREACHABLE, observed, Symptom.ONLY_THIS_PATH)
+            return failed_ping(TroubleCause.UNREACHABLE, observed, Symptom.ONLY_THIS_PATH)
         if not any(silent_from <= trial.sent <= self.now - self.wait_s for trial in path.relayed.all):
             return None
         kind = failure.kind if failure else None
         if kind is FailureKind.READ_TIMEOUT:
-            return Explained(TroubleCause.OVERLOAD, wording.OVERLOADED)
+            return failed_ping(TroubleCause.OVERLOAD, wording.OVERLOADED)
         if has_sign:
             running = explain_running(path.address, sign, failure)
             return running._replace(observed=running.observed + seen)
         if kind in _WRONG_REPLIES:
             symptom = Symptom.OTHER_LISTENER if _shows_other_listener(failure) else None
-            return Explained(TroubleCause.UNREACHABLE, wording.OTHER_LISTENER.format(where=where) + seen, symptom)
+            return failed_ping(TroubleCause.UNREACHABLE, wording.OTHER_LISTENER.format(where=where) + seen, symptom)
         if kind is FailureKind.REFUSED or path.refused_at >= silent_from:
-            return Explained(TroubleCause.CRASH, wording.NOT_RUNNING)
-        return Explained(TroubleCause.DOWN, wording.SILENT.format(where=where) + seen)
+            return failed_ping(TroubleCause.CRASH, wording.NOT_RUNNING)
+        return failed_ping(TroubleCause.DOWN, wording.SILENT.format(where=where) + seen)
 
     def _udp_failure(self, since: float) -> str:
         """Describe how the pings since `since` have failed."""
@@ -205,25 +195,23 @@ class Judge:
             return f"cannot be sent, {self.path.send_error}"
         return "refused" if self.path.refused_at >= since else "no response"
 
-    def _explain_lost_udp(self, since: float) -> Explained | None:
+    def _explain_lost_udp(self, since: float) -> Result | None:
         """Return the direction in which traffic is lost, for a member that replies by TCP, or None if that is open."""
         path = self.path
         seen = wording.SEEN_BY_BOTH.format(udp=self._udp_failure(since), tcp="works")
         if path.report is not None and path.report_at - path.report.pinged_ago_s >= since:
             incoming = path.incoming_tcp
-            own = format_address(self.own_address)
             if not path.report.listed_at:
-                return Explained(
-                    TroubleCause.UNREACHABLE, wording.CANNOT_REACH_BACK.format(own=own) + seen, Symptom.NO_WAY_BACK
-                )
+                observed = wording.CANNOT_REACH_BACK.format(own=self._own) + seen
+                return failed_ping(TroubleCause.UNREACHABLE, observed, Symptom.NO_WAY_BACK)
             if incoming.last_sent < self.since or incoming.passed_since(self.since):
-                return Explained(TroubleCause.UDP_HERE, wording.ACKS_LOST + seen)
+                return failed_ping(TroubleCause.UDP_HERE, wording.ACKS_LOST + seen)
             if len(incoming.failures(self.now - 2 * self.wait_s)) < FAILED_CONNECTIONS - 1:
                 return None
-            return Explained(TroubleCause.UNREACHABLE, wording.NO_WAY_BACK.format(own=own), Symptom.NO_WAY_BACK)
+            return failed_ping(TroubleCause.UNREACHABLE, wording.NO_WAY_BACK.format(own=self._own), Symptom.NO_WAY_BACK)
         if path.report is not None or path.refused_at >= since or path.incoming_udp.passed_since(since):
-            return Explained(TroubleCause.UDP_THERE, wording.PINGS_LOST + seen)
-        return Explained(TroubleCause.UDP_HERE, wording.TCP_ONLY + seen)
+            return failed_ping(TroubleCause.UDP_THERE, wording.PINGS_LOST + seen)
+        return failed_ping(TroubleCause.UDP_HERE, wording.TCP_ONLY + seen)
 
     # How good is the path?
 
@@ -245,7 +233,7 @@ class Judge:
         trips = list(path.round_trips)
         if not trips or trips[-1].ended < self.since:
             return Result(Test.DELAY, Outcome.OPEN, wording.NO_ACK_YET)
-        report = path.report if path.report_at >= self.since else None
+        report = path.report_since(self.since)
         if report and report.is_stalling:
             return Result(Test.DELAY, Outcome.FAILED, wording.STALLING, TroubleCause.OVERLOAD, path.report_at)
         late: list[Trial] = []
@@ -306,16 +294,15 @@ class Judge:
 
     def _listed(self) -> Result:
         path = self.path
-        own = format_address(self.own_address)
         if path.report is None:
-            has_been_asked = path.padded.passed_since(self.since) or path.connections.passed_since(self.since)
-            if has_been_asked:
+            if path.could_report_since(self.since):
                 return Result(Test.LISTED, Outcome.SKIPPED, wording.SKIPPED_NO_REPORTS)
             return Result(Test.LISTED, Outcome.OPEN, wording.NO_REPORT_YET)
         if path.listings.passed_since(self.since):
-            return Result(Test.LISTED, Outcome.PASSED, wording.LISTED.format(own=own))
+            return Result(Test.LISTED, Outcome.PASSED, wording.LISTED.format(own=self._own))
         listed_at = path.report.listed_at
-        observed = (wording.LISTED_ELSEWHERE if listed_at else wording.NOT_LISTED).format(listed=listed_at, own=own)
+        template = wording.LISTED_ELSEWHERE if listed_at else wording.NOT_LISTED
+        observed = template.format(listed=listed_at, own=self._own)
         reports = path.listings.unanswered()
         if len(reports) < UNLISTED_REPORTS or reports[-1].sent < self.since or self.is_new_member:
             return Result(Test.LISTED, Outcome.OPEN, observed)
@@ -324,27 +311,25 @@ class Judge:
     def _lists_elsewhere(self) -> bool:
         """Return True if the member has another address for this node, so its pings prove nothing about this one."""
         report = self.path.report
-        return report is not None and report.listed_at not in ("", format_address(self.own_address))
+        return report is not None and report.listed_at not in ("", self._own)
 
     def _incoming_udp(self) -> Result:
-        own = format_address(self.own_address)
         if self._lists_elsewhere():
             return Result(Test.INCOMING_UDP, Outcome.SKIPPED, wording.SKIPPED_OTHER_ADDRESS)
         if self.path.incoming_udp.passed_since(self.since):
-            return Result(Test.INCOMING_UDP, Outcome.PASSED, wording.PINGS_ARRIVE.format(own=own))
+            return Result(Test.INCOMING_UDP, Outcome.PASSED, wording.PINGS_ARRIVE.format(own=self._own))
         lost = self._confirmed_failures(self.path.incoming_udp, LOST_PACKETS, self.wait_s)
         if not lost or self.is_new_member:
             return Result(Test.INCOMING_UDP, Outcome.OPEN, wording.NO_PING_YET)
-        observed = wording.NO_INCOMING_UDP.format(own=own)
+        observed = wording.NO_INCOMING_UDP.format(own=self._own)
         return self._failure_of_own_address(Test.INCOMING_UDP, TroubleCause.UNREACHABLE, observed, lost[0].sent)
 
     def _incoming_tcp(self) -> Result:
         path = self.path
-        own = format_address(self.own_address)
         if self._lists_elsewhere():
             return Result(Test.INCOMING_TCP, Outcome.SKIPPED, wording.SKIPPED_OTHER_ADDRESS)
         if path.incoming_tcp.passed_since(self.since):
-            return Result(Test.INCOMING_TCP, Outcome.PASSED, wording.CONNECTIONS_ARRIVE.format(own=own))
+            return Result(Test.INCOMING_TCP, Outcome.PASSED, wording.CONNECTIONS_ARRIVE.format(own=self._own))
         reply = path.connections.last_pass()
         is_declined = reply is not None and reply.sent >= self.since and path.incoming_tcp.last_sent < self.since
         if is_declined or not self.config.tcp_pings:
@@ -353,7 +338,7 @@ class Judge:
         failed = self._confirmed_failures(path.incoming_tcp, FAILED_CONNECTIONS, 2 * self.wait_s)
         if not failed:
             return Result(Test.INCOMING_TCP, Outcome.OPEN, wording.NO_CONNECTION_YET)
-        observed = wording.NO_INCOMING_TCP.format(own=own)
+        observed = wording.NO_INCOMING_TCP.format(own=self._own)
         return Result(Test.INCOMING_TCP, Outcome.FAILED, observed, TroubleCause.TCP, failed[0].sent)
 
     def _clock(self) -> Result:
@@ -392,8 +377,13 @@ def _shows_other_listener(failure: ExchangeFailure | None) -> bool:
     return failure is not None and failure.kind in _WRONG_REPLIES and failure.reason not in (RESET, *KEY_REASONS)
 
 
-def explain_running(address: Address, sign: Sign, failure: ExchangeFailure | None = None) -> Explained:
-    """Return the cause and the description for a member that shows `sign`, but does not respond at `address`.
+def failed_ping(cause: TroubleCause, observed: Reason, symptom: Symptom | None = None) -> Result:
+    """Return the finding that a member acknowledges no ping. The caller sets its `since`."""
+    return Result(Test.PING, Outcome.FAILED, observed, cause, symptom=symptom)
+
+
+def explain_running(address: Address, sign: Sign, failure: ExchangeFailure | None = None) -> Result:
+    """Return the finding for a member that shows `sign`, but does not respond at `address`.
 
     `failure` is that of the latest TCP ping.
     """
@@ -401,17 +391,17 @@ def explain_running(address: Address, sign: Sign, failure: ExchangeFailure | Non
     if sign.rejection:
         return explain_rejection(sign.rejection)
     if sign.host != address[0]:
-        return Explained(TroubleCause.ADVERTISE, wording.SENDS_FROM_ELSEWHERE.format(host=sign.host, where=where))
+        return failed_ping(TroubleCause.ADVERTISE, wording.SENDS_FROM_ELSEWHERE.format(host=sign.host, where=where))
     if _shows_other_listener(failure):  # The sign may come from that listener too.
-        return Explained(TroubleCause.UNREACHABLE, wording.OTHER_LISTENER.format(where=where), Symptom.OTHER_LISTENER)
-    return Explained(TroubleCause.UNREACHABLE, wording.SENDS_ONLY.format(where=where))
+        return failed_ping(TroubleCause.UNREACHABLE, wording.OTHER_LISTENER.format(where=where), Symptom.OTHER_LISTENER)
+    return failed_ping(TroubleCause.UNREACHABLE, wording.SENDS_ONLY.format(where=where))
 
 
-def explain_rejection(reason: str) -> Explained:
-    """Return the cause and the description for a member whose messages are rejected for `reason`."""
+def explain_rejection(reason: str) -> Result:
+    """Return the finding for a member whose messages are rejected for `reason`."""
     if reason in KEY_REASONS:
-        return Explained(TroubleCause.KEY, wording.KEY_MISMATCH)
-    return Explained(TroubleCause.REJECTED, wording.REJECTED.format(why=reason))
+        return failed_ping(TroubleCause.KEY, wording.KEY_MISMATCH)
+    return failed_ping(TroubleCause.REJECTED, wording.REJECTED.format(why=reason))
 
 
 def describe(failure: ExchangeFailure | None) -> str:

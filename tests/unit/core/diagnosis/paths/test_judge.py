@@ -7,9 +7,9 @@ from math import inf
 import pytest
 
 from gossipd.core.diagnosis.evidence.signs import NO_SIGN, Sign
+from gossipd.core.diagnosis.paths.judge import Judge, describe, explain_running
 from gossipd.core.diagnosis.paths.messages import PathReport
 from gossipd.core.diagnosis.paths.path import Outcome, Path, Symptom, Test, Trial
-from gossipd.core.diagnosis.rules.results import Judge, describe, explain_running
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.reasons import DECRYPT_FAILED, OTHER_CLUSTER, WRONG_LABEL

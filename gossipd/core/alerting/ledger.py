@@ -19,7 +19,8 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from gossipd.base.text import to_bytes, to_text
-from gossipd.core.alerts.subjects import FAILURE, LOST, Subject, subject
+from gossipd.core.alerting.subjects import FAILURE, LOST, Subject, subject
+from gossipd.core.alerts.exchange import BYTES_MAX, PACKED_BYTES_MAX
 from gossipd.core.wire.reasons import BAD_FIELD, TOO_LARGE
 from gossipd.errors import WireError
 from gossipd.model.troubles import TroubleCause, traits_of
@@ -27,11 +28,8 @@ from gossipd.model.troubles import TroubleCause, traits_of
 OPEN_MAX = 128
 """With this many open alerts, a new one takes over the subjects of the oldest, which gets no all-clear of its own."""
 ALERTS_MAX = 3 * OPEN_MAX
-BYTES_MAX = 128_000
-PACKED_BYTES_MAX = 60_000
-"""The limits on an encoded ledger, and on a compressed one, which must fit a TCP ping."""
 BRIEF_ITEMS = 8
-"""In a ledger that would exceed them, each list of groups, members or services is cut to this length."""
+"""In a ledger that would exceed its limits in bytes, each list of groups, members or services is cut to this length."""
 TIME_MAX = 2**35
 _WRAPPER_SUFFIX = "-unsent"
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from math import inf
 
-from gossipd.core.alerts.subjects import FAILURE, Subject, Topic, subject
+from gossipd.core.alerting.subjects import FAILURE, Subject, Topic, subject
 from gossipd.model.troubles import Trouble, TroubleCause, traits_of
 
 QUIET_S = 10.0
@@ -18,7 +18,8 @@ QUIET_S = 10.0
 PAUSE_MAX_S = 420.0
 """The episodes of a subject are counted as long as they, and the pauses between them, are shorter than this."""
 EPISODES_UNSTEADY = 3
-"""From this episode on, a subject must also be absent for one and a half times its longest pause."""
+QUIET_PAUSES = 1.5
+"""From this episode on, a subject must also be absent for so many times its longest pause."""
 UNSTEADY_QUIET_MAX_S = 180.0
 """That time has this limit unless the subject is reported as recurring."""
 EPISODES_LASTING = 5
@@ -65,7 +66,7 @@ class Sighting:
     @property
     def quiet_s(self) -> float:
         """The time for which the subject must be absent."""
-        pause_s = 1.5 * self.longest_pause_s
+        pause_s = QUIET_PAUSES * self.longest_pause_s
         if not self.is_recurring:
             pause_s = min(pause_s, UNSTEADY_QUIET_MAX_S) if self.episodes >= EPISODES_UNSTEADY else 0.0
         return max(pause_s, RELAPSE_QUIET_S if self.episodes > self.cleared_in else QUIET_S)

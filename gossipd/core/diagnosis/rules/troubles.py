@@ -6,9 +6,9 @@ locks it out, a finding, repeated outages, and finally the cause with which it w
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import chain, pairwise
+from itertools import pairwise
 from math import inf
 
 from gossipd.core.diagnosis.rules import wording
@@ -75,10 +75,7 @@ def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
     If this node has the wrong key or no member responds to it, troubles with other members are left out, as symptoms.
     """
     evidence = _without_old_key_mismatches(evidence)
-    troubles = _stall_troubles(evidence.history, now)
-    if not troubles and now < evidence.undecided_at + UNDECIDED_KEPT_S:
-        reason = wording.OWN_SHORT_OF_CPU
-        troubles = [Trouble(TroubleCause.OWN_OVERLOAD, (), evidence.undecided_at, reason, wording.CHECK_OWN_LOAD)]
+    troubles = _own_overload(evidence, now)
     if not evidence.others and (own_key := _own_key_trouble(evidence)):
         return [*troubles, own_key]
 
@@ -170,12 +167,11 @@ def _member_troubles(evidence: Evidence, tested: list[Trouble], now: float) -> l
     live_hosts = {member.address[0] for member in evidence.others}
     departed_by_host = _departed_by_host(evidence)
     mismatches = evidence.key_mismatches
-    troubles = _name_troubles(evidence.name_conflicts, live_hosts, evidence.failed, evidence.history)
+    troubles = _name_troubles(evidence, live_hosts)
     named = {name for trouble in troubles for name in trouble.members}
     running = [one for one in tested if not traits_of(one.cause).may_be_gone and one.members[0] not in named]
     gone = [one for one in tested if traits_of(one.cause).may_be_gone]
 
-    live_name_at = {member.address: member.name for member in chain(evidence.others, [evidence.local])}
     candidates = [
         *(
             explain(departed_by_host[host], Cause.KEY_MISMATCH, since)
@@ -183,12 +179,8 @@ def _member_troubles(evidence: Evidence, tested: list[Trouble], now: float) -> l
             if host in departed_by_host
         ),
         *running,
-        *(
-            _renamed_trouble(member, live_name_at[member.address])
-            for member in evidence.failed
-            if member.address in live_name_at
-        ),
-        *_flapping_troubles(chain(evidence.others, evidence.failed), evidence.history, now),
+        *_renamed_troubles(evidence),
+        *_flapping_troubles(evidence, now),
         *gone,
         *(trouble_of_member(finding, evidence.local.address) for finding in evidence.newcomers),
         *(
@@ -226,13 +218,18 @@ def _reported_troubles(reported: Sequence[Trouble], known: Sequence[Trouble]) ->
     return troubles
 
 
-def _stall_troubles(history: ProbeHistory, now: float) -> list[Trouble]:
-    """Return one trouble if this process has recently stalled twice, or once for long, and otherwise an empty list."""
+def _own_overload(evidence: Evidence, now: float) -> list[Trouble]:
+    """Return one trouble if this process has recently stalled twice or for long, or has been too slow for a test."""
+    history = evidence.history
     was_long = history.last_stall_s >= LONG_STALL_S and history.stall_ends[-1] > now - STALL_WINDOW_S
-    if not was_long and not history.is_stalling(now):
+    if was_long or history.is_stalling(now):
+        reason = wording.STALLED.format(duration_s=history.last_stall_s)
+        since = history.stall_ends[-1 if was_long else 0]
+    elif now < evidence.undecided_at + UNDECIDED_KEPT_S:
+        reason = wording.OWN_SHORT_OF_CPU
+        since = evidence.undecided_at
+    else:
         return []
-    reason = wording.STALLED.format(duration_s=history.last_stall_s)
-    since = history.stall_ends[-1 if was_long else 0]
     return [Trouble(TroubleCause.OWN_OVERLOAD, (), since, reason, wording.CHECK_OWN_LOAD)]
 
 
@@ -245,16 +242,12 @@ def _recent_outages(name: str, history: ProbeHistory, now: float) -> list[float]
     return outages if now < outages[-1] + quiet_s else []
 
 
-def _flapping_troubles(members: Iterable[Member], history: ProbeHistory, now: float) -> list[Trouble]:
-    """Return a trouble for each member that stops responding again and again."""
-    troubles = []
-    for member in members if history.outages else ():
-        if outages := _recent_outages(member.name, history, now):
+def _flapping_troubles(evidence: Evidence, now: float) -> Iterator[Trouble]:
+    """Yield a trouble for each member that stops responding again and again."""
+    for member in (*evidence.others, *evidence.failed) if evidence.history.outages else ():
+        if outages := _recent_outages(member.name, evidence.history, now):
             reason = wording.FLAPPING.format(count=len(outages))
-            troubles.append(
-                member_trouble(TroubleCause.FLAPPING, (member.name,), outages[0], reason, wording.CHECK_FLAPPING)
-            )
-    return troubles
+            yield member_trouble(TroubleCause.FLAPPING, (member.name,), outages[0], reason, wording.CHECK_FLAPPING)
 
 
 def _own_flapping(evidence: Evidence, now: float) -> list[Trouble]:
@@ -281,21 +274,16 @@ def _own_key_trouble(evidence: Evidence) -> Trouble | None:
     return None
 
 
-def _name_troubles(
-    name_conflicts: Mapping[str, tuple[str, float]],
-    live_hosts: Collection[str],
-    failed: Collection[Member],
-    history: ProbeHistory,
-) -> list[Trouble]:
+def _name_troubles(evidence: Evidence, live_hosts: Collection[str]) -> list[Trouble]:
     """Return a trouble for each host that still claims the name of a member on another machine."""
-    failed_names = {member.name for member in failed}
+    failed_names = {member.name for member in evidence.failed}
     troubles = []
-    for host, (name, since) in name_conflicts.items():
+    for host, (name, since) in evidence.name_conflicts.items():
         if host in live_hosts:
             continue  # The host has since joined under another name.
         if name in failed_names:
             template = wording.AWAIT_REPLACEMENT
-        elif name in history.recent:
+        elif name in evidence.history.recent:
             continue  # Probes of the old address fail, so the member is moving to this host.
         else:
             template = wording.RENAME
@@ -304,10 +292,13 @@ def _name_troubles(
     return troubles
 
 
-def _renamed_trouble(member: Member, new_name: str) -> Trouble:
-    """Return the trouble of a failed member whose address now belongs to the live member `new_name`."""
-    reason = wording.RENAMED.format(other=new_name)
-    return member_trouble(TroubleCause.RENAMED, (member.name,), member.changed, reason, wording.FORGET_OR_MOVE)
+def _renamed_troubles(evidence: Evidence) -> Iterator[Trouble]:
+    """Yield a trouble for each failed member whose address now belongs to a live one."""
+    live_name_at = {member.address: member.name for member in (*evidence.others, evidence.local)}
+    for member in evidence.failed:
+        if member.address in live_name_at:
+            reason = wording.RENAMED.format(other=live_name_at[member.address])
+            yield member_trouble(TroubleCause.RENAMED, (member.name,), member.changed, reason, wording.FORGET_OR_MOVE)
 
 
 def _failure_troubles(failed: list[Member]) -> list[Trouble]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.alerts.sightings import (
+from gossipd.core.alerting.sightings import (
     AGREEMENT_S,
     PAUSE_MAX_S,
     QUIET_S,
@@ -13,7 +13,7 @@ from gossipd.core.alerts.sightings import (
     UNSTEADY_QUIET_MAX_S,
     Sightings,
 )
-from gossipd.core.alerts.subjects import subject, topics_of
+from gossipd.core.alerting.subjects import subject, topics_of
 from gossipd.model.troubles import Trouble, TroubleCause
 
 

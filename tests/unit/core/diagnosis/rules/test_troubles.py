@@ -12,7 +12,7 @@ import pytest
 from gossipd.core.addresses import pack_ip
 from gossipd.core.diagnosis.paths.path import Outcome, Result, Symptom, Test
 from gossipd.core.diagnosis.rules.blame import MemberFinding
-from gossipd.core.diagnosis.rules.rules import (
+from gossipd.core.diagnosis.rules.troubles import (
     FLAP_QUIET_MIN_S,
     KEY_MISMATCH_AGE_MAX_S,
     LONG_STALL_S,
