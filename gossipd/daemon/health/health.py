@@ -8,10 +8,8 @@ services.
 from __future__ import annotations
 
 import os
-from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import partial
 from time import localtime, strftime
 
 import trio
@@ -24,20 +22,29 @@ from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.seeds import Seeds
 from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, shortage_fault
-from gossipd.daemon.health.rejected_upgrade import poll_rejected_upgrade
 from gossipd.daemon.log.member_events import log_troubles
 from gossipd.daemon.log.notices import describe_failure
 from gossipd.daemon.settings.settings import Settings
 from gossipd.model.advice import Advice, advise, command
-from gossipd.model.troubles import Trouble, TroubleCause, first_few, traits_of
+from gossipd.model.troubles import THIS_MACHINE, Trouble, TroubleCause, first_few, traits_of
 
 POLL_INTERVAL_S = 5.0  # The troubles are compared this often, to log those that began or ended.
 TROUBLES_SHOWN = 3  # The status line names at most this many troubles.
 STARTING_MAX_S = 15.0  # After searching in vain for this long, a node reports that even if attempts are still running.
 DISCOVERY_START_S = 3.0  # A node that mDNS has led to no other node in this time is taken to be the first one.
+REJECTION_MARKER_PREFIX = "/run/gossipd/settings-rejected."
+"""This must match packaging/debian/gossipd.postinst and packaging/rpm/gossipd.spec."""
 
 _SEED_ADVICE = advise(
     "if gossipd should run there, check that it does, and the firewalls on the way; otherwise remove the seed"
+)
+_UPGRADE_REJECTED = Fault(
+    TroubleCause.SETTINGS,
+    "the installed version rejected the settings, so the old daemon keeps running; the next start may fail",
+    advise(
+        "correct the errors that this command shows, and run it again:",
+        command("gossipd --check && systemctl restart gossipd"),
+    ),
 )
 _BROADCASTS_DROPPED = Fault(
     TroubleCause.RESOURCES,
@@ -68,7 +75,7 @@ class Health:
         self._first_seen: dict[str, float] = {}  # By cause, for troubles whose source does not record their start.
         engine.faults.add_poll(self._poll_descriptors)
         engine.faults.add_poll(self._poll_broadcasts)
-        engine.faults.add_poll(partial(poll_rejected_upgrade, engine.faults))
+        engine.faults.add_poll(self._poll_rejected_upgrade)
 
     def troubles(self) -> list[Trouble]:
         """Return everything that is currently wrong with this machine or the cluster."""
@@ -95,18 +102,9 @@ class Health:
         return troubles
 
     def shared_troubles(self) -> list[Trouble]:
-        """Return the troubles of this machine that other members should show, the most important ones first.
-
-        Only a few are passed on, so each cause gets its turn before any gets a second one.
-        """
-        seen: Counter[TroubleCause] = Counter()
-        ranked = []
-        for trouble in self._local_troubles(self._engine.clock(), shared_only=True):
-            ranked.append(((traits_of(trouble.cause).is_harmless, seen[trouble.cause]), trouble))
-            seen[trouble.cause] += 1
-        return [
-            trouble for _, trouble in sorted(ranked, key=lambda entry: entry[0]) if traits_of(trouble.cause).is_shared
-        ]
+        """Return the troubles of this machine that other members should show. The diagnosis passes on a few."""
+        troubles = self._local_troubles(self._engine.clock(), shared_only=True)
+        return [trouble for trouble in troubles if traits_of(trouble.cause).is_shared]
 
     def clock_reading(self, now: float) -> ClockReading:
         """Return this machine's wall clock at the monotonic time `now`."""
@@ -142,6 +140,19 @@ class Health:
         if dropped > self._dropped_broadcasts:
             self._dropped_broadcasts = dropped
             self._engine.faults.report(_BROADCASTS_DROPPED, _BROADCASTS_DROPPED, for_s=QUIET_MIN_S)
+
+    def _poll_rejected_upgrade(self) -> None:
+        """Report a fault if a package has not restarted this daemon, because its version rejects the settings.
+
+        Only that version can judge the settings, so no reload of this daemon ends the fault. The package's script
+        leaves a marker in the service's runtime directory. Its name contains systemd's ID of the current run, so a
+        restart ends the fault even if it starts a version that knows nothing of markers.
+        """
+        invocation = os.environ.get("INVOCATION_ID")
+        if invocation and os.path.lexists(REJECTION_MARKER_PREFIX + invocation):
+            self._engine.faults.report(_UPGRADE_REJECTED, _UPGRADE_REJECTED)
+        else:
+            self._engine.faults.clear(_UPGRADE_REJECTED)
 
     # A node that is alone
 
@@ -248,7 +259,7 @@ class Health:
             skipped.append(TroubleCause.SEEDS)
         troubles = [trouble for trouble in self.troubles() if trouble.cause not in skipped]
         parts = [
-            f"{first_few(trouble.members) or 'this machine'}: {trouble.reason}" for trouble in troubles[:TROUBLES_SHOWN]
+            f"{first_few(trouble.members) or THIS_MACHINE}: {trouble.reason}" for trouble in troubles[:TROUBLES_SHOWN]
         ]
         if len(troubles) > TROUBLES_SHOWN:
             parts.append(f"{len(troubles) - TROUBLES_SHOWN} more")

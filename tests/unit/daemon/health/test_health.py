@@ -16,7 +16,6 @@ from gossipd.config.schema import Config, DiscoverySection
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.guard import Guard
 from gossipd.daemon.address.watcher import AddressWatcher
-from gossipd.daemon.health import rejected_upgrade
 from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, Faults
 from gossipd.daemon.health.health import DISCOVERY_START_S, STARTING_MAX_S, Health
 from gossipd.daemon.lifecycle import Lifecycle
@@ -24,6 +23,8 @@ from gossipd.daemon.state.write_faults import writing
 from gossipd.model.advice import advise, command
 from gossipd.model.troubles import Trouble, TroubleCause
 from tests.support.virtual import in_virtual_time
+from tests.unit.core.diagnosis.rig import Rig
+from tests.unit.core.diagnosis.test_diagnosis import report_for
 
 
 def causes(*of_core: TroubleCause, members: int = 1, failing: bool = True, waiting_for: str = "") -> list[str]:
@@ -104,7 +105,7 @@ def test_each_trouble_of_this_machine_has_its_reason_and_advice():
 
 
 def test_settings_that_a_package_rejected_are_a_shared_trouble_only_for_the_marked_run(tmp_path, monkeypatch):
-    monkeypatch.setattr(rejected_upgrade, "MARKER_PREFIX", f"{tmp_path}/rejected.")
+    monkeypatch.setattr("gossipd.daemon.health.health.REJECTION_MARKER_PREFIX", f"{tmp_path}/rejected.")
     monkeypatch.setenv("INVOCATION_ID", "current")
     machine = Machine()
     (tmp_path / "rejected.earlier").mkdir()
@@ -211,7 +212,10 @@ def test_each_cause_is_shared_before_any_is_repeated_and_a_pending_restart_comes
     for number, cause in enumerate([TroubleCause.HANDLER] * 3 + [TroubleCause.DISK] * 2):
         machine.faults.report(number, Fault(cause, str(number), ()))
     shared = [trouble.cause for trouble in machine.health.shared_troubles()]
-    assert shared == ["handler", "disk", "name", "handler", "disk", "handler", "restart"]
+    assert shared == ["handler", "handler", "handler", "disk", "disk", "name", "restart"]
+    rig = Rig("ann")
+    rig.node.share_troubles(machine.health.shared_troubles)
+    assert [hint.cause for hint in report_for(rig, "ann").troubles] == ["handler", "disk", "name"]
 
 
 def test_a_lack_of_file_descriptors_is_a_trouble_while_it_lasts(monkeypatch):
