@@ -16,7 +16,7 @@ from random import Random
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from gossipd.ctl.commands.web.document import render_page
+from gossipd.ctl.commands.web.page import render_page
 from tests.support.web_page import Page
 from tests.support.web_readings import trouble
 from tests.support.web_scene import Scene

@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from gossipd.ctl.commands.web.document import render_page
+from gossipd.ctl.commands.web.page import render_page
 from gossipd.model.ranges import name_order
 from tests.support.browser import DOWN, END, ENTER, ESCAPE, HOME, PAGE_DOWN, TAB
 from tests.support.fleet import MARKUP_NAMES, MARKUP_TAGS, OLD_CRASH_AGES_S, Fleet

@@ -14,9 +14,9 @@ from time import monotonic, strftime, time
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.web.cluster import Cluster
 from gossipd.ctl.commands.web.data import page_data
-from gossipd.ctl.commands.web.document import render_page
 from gossipd.ctl.commands.web.feed import Feed
 from gossipd.ctl.commands.web.history import History
+from gossipd.ctl.commands.web.page import render_page
 from gossipd.ctl.commands.web.saving import save
 from gossipd.ctl.commands.web.server import HOST, Server
 from gossipd.ctl.commands.web.sources import read_changes, read_daemon

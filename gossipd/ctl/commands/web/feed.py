@@ -32,7 +32,6 @@ JOURNAL_LAG_S = 5.0  # the journal is read again this long after a change, becau
 GZIP_LEVEL = 6  # higher levels take several times as long, and save almost nothing
 
 T = TypeVar("T")
-Changes = Sequence[Change]
 
 
 class Fetched(NamedTuple):
@@ -91,14 +90,14 @@ class Feed:
 class JournalCache:
     """The journal's events. Reading them costs more than the rest of a fetch, so it is done only when necessary."""
 
-    def __init__(self, arguments: Arguments, changes: Changes) -> None:
+    def __init__(self, arguments: Arguments, changes: Sequence[Change]) -> None:
         self._arguments = arguments
         self._changes = changes
-        self._read: Future[Changes] | None = None
+        self._read: Future[list[Change]] | None = None
         self._next_read_at = 0.0
         self._state: object = None
 
-    def changes(self, reading: Reading) -> Changes:
+    def changes(self, reading: Reading) -> Sequence[Change]:
         """Return the events, and read them again if the members or the troubles have changed, or it is time."""
         state = (
             [(trouble.cause, trouble.members) for trouble in reading.health.troubles],

@@ -18,11 +18,12 @@ from gossipd.base.text import printable
 from gossipd.client.blocking import ClientError
 from gossipd.ctl.commands.web.bounded_http import BoundedHandler, BoundedServer
 from gossipd.ctl.commands.web.data import error_data
-from gossipd.ctl.commands.web.document import render_page
 from gossipd.ctl.commands.web.feed import Feed, compress
+from gossipd.ctl.commands.web.page import render_page
 from gossipd.model.loopback_host import LOOPBACK_HOST
 
 HOST = "127.0.0.1"
+KEY_BYTES = 16
 PROTECTIVE_HEADERS = {
     "Cache-Control": "no-store",
     "Content-Security-Policy": "frame-ancestors 'none'",  # the page's own policy cannot say this
@@ -49,7 +50,7 @@ class Server(BoundedServer):
     def __init__(self, feed: Feed) -> None:
         super().__init__(HOST, RequestHandler)
         self.feed = feed
-        self.key = token_urlsafe(16)
+        self.key = token_urlsafe(KEY_BYTES)
         self.last_request_at = monotonic()  # only requests with the key count
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.ctl.commands.web import document
+from gossipd.ctl.commands.web import page as page_module
 from gossipd.ctl.commands.web.saving import save
 from tests.unit.daemon.rpc.fakes import a_member
 
@@ -62,8 +62,8 @@ def test_a_page_without_scripts_lists_printable_names_with_the_failed_ones_first
 
 
 def test_every_style_sheet_and_script_is_part_of_the_page():
-    files = {path.name for path in Path(document.__file__).parent.iterdir() if path.suffix in (".css", ".js")}
-    assert files == {*document.STYLES, *document.SCRIPTS}
+    files = {path.name for path in Path(page_module.__file__).parent.iterdir() if path.suffix in (".css", ".js")}
+    assert files == {*page_module.STYLES, *page_module.SCRIPTS}
 
 
 @pytest.mark.parametrize(
