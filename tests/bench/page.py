@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import os
 import platform
+import subprocess
 import sys
 import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from gossipd import __version__
 from tests.support.processes import ROOT
 
 PAGE = ROOT / "docs/performance.md"
@@ -41,7 +41,8 @@ def machine() -> str:
 
 def conditions() -> str:
     """Return a sentence with today's date, the versions and the machine."""
-    return f"{time.strftime('%Y-%m-%d')}, gossipd {__version__}, Python {platform.python_version()}, {machine()}."
+    version = subprocess.check_output([sys.executable, ROOT / "packaging/version"], text=True).strip()
+    return f"{time.strftime('%Y-%m-%d')}, gossipd {version}, Python {platform.python_version()}, {machine()}."
 
 
 def with_results(page: str, name: str, results: str) -> str:
