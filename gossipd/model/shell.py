@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+from gossipd.model.shell_tokens import pieces
+
 POSIX_SHELLS = ("sh", "dash")
 BOURNE_SHELLS = (*POSIX_SHELLS, "ash", "bash", "ksh", "zsh")  # These are known to accept the options -e and -u.
 SHELLS = (*BOURNE_SHELLS, "rbash", "ksh93", "mksh", "yash", "fish", "csh", "tcsh", "busybox")
@@ -14,14 +16,6 @@ REDIRECTION_WARNING = (
 
 _INTERPRETER_LINE = re.compile(r"\s*#![ \t]*([\w/].*)")
 _COMMAND_FOR_SH = re.compile(r"""\b(?:da)?sh +-[a-z]*c +('[^']*'|"(?:[^"\\]|\\.)*")""")
-# The operator &>, and the constructs in which those characters are text. An unclosed quotation runs to the end.
-_TOKEN = re.compile(
-    r"""(?P<operator>&>) | && | \\. | '[^']*'? | (?<![^\s;&|(])\#[^\n]* | <<< | \(\([^()&\n]*\)\) | ["()`\n]
-    | <<-?[ \t]*['"\\]?(?P<delimiter>[A-Za-z_][\w.-]*)['"]?""",
-    re.DOTALL | re.VERBOSE,
-)
-_TOKEN_IN_QUOTES = re.compile(r"""\\.|\$\(|["`]""", re.DOTALL)
-_CLOSING = {'"': '"', "`": "`", "(": ")", "$(": ")"}
 
 
 def interpreter_of(script: str) -> list[str]:
@@ -57,24 +51,7 @@ def has_bash_redirection(script: str) -> bool:
 
     Other syntax of bash is an error in a POSIX shell, but this has another meaning there.
     """
-    if "&>" not in script:
-        return False
-    closers = [""]  # what ends each construct that is open
-    delimiters: list[str] = []  # of the here-documents that begin on the next line
-    position = 0
-    while match := (_TOKEN_IN_QUOTES if closers[-1] == '"' else _TOKEN).search(script, position):
-        position = match.end()
-        if match.lastgroup == "operator":
-            return True
-        if match.lastgroup == "delimiter":
-            delimiters.append(match["delimiter"])
-        elif match[0] == "\n":
-            for delimiter in delimiters:
-                end = re.compile(rf"^\t*{re.escape(delimiter)}$", re.MULTILINE).search(script, position)
-                position = end.end() if end else len(script)
-            delimiters.clear()
-        elif match[0] == closers[-1]:
-            closers.pop()
-        elif match[0] in _CLOSING:
-            closers.append(_CLOSING[match[0]])
-    return False
+    return "&>" in script and any(
+        (kind == "redirection" and text.startswith("&>")) or (kind == "backquoted" and has_bash_redirection(text[1:-1]))
+        for kind, text, _ in pieces(script)
+    )

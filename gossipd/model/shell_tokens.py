@@ -1,55 +1,117 @@
 """Divides a shell script into words, operators and redirections, without running or expanding anything.
 
-`shlex` cannot tell a quoted `;` from a separator, treats a newline as a space, and takes quadratic time for long words.
+`pieces` reads the script once, and keeps track of the quotations and substitutions that are open. The other functions
+assemble its results. `shlex` cannot tell a quoted `;` from a separator, treats a newline as a space, and takes
+quadratic time for long words.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import groupby
+from typing import NamedTuple
 
 NESTING_MAX = 4  # Callers follow `sh -c` and substitutions to this depth.
 
 # Repeated groups are atomic instead of possessive, which can end a match at the wrong position in Python 3.11.2.
-_SUBSTITUTION = r"[$<>]\((?>(?:[^()]+|\([^()]*\))*)\)|(?<!\\)`(?>(?:\\[\s\S]|[^`\\]+)*)`"
 _QUOTED = r"""'[^']*'|"(?>(?:\\.|[^"\\]+)*)"|\\."""
-_WORD = rf"""(?>(?:{_SUBSTITUTION}|{_QUOTED}|\w+|[^\s;&|()<>'"\\])+)"""
-_COMMENT_OR_HERE_DOCUMENT = rf"""^[^'"<]*?(?<!\S)#.*|(?<!<)<<-?[ \t]*((?:{_QUOTED}|[\w.-])+)"""
-_TOKEN = rf"""(?sx) \#[^\n]* | \\\n | (?P<redirection>(?:\d*+|&)(?:<<-|[<>]{{1,3}}[&|]?)) [ \t]* (?P<target>{_WORD})
-    | (?P<word>{_WORD}) | (?P<operator>\|\| | \|&? | (?<!=)\(\) | [;&()\n])"""
+_BACKQUOTED = r"(?P<backquoted>`(?>(?:\\.|[^`\\]+)*)`?)"
+_PIECE = rf"""(?sx) (?P<space>[^\S\n]+ | (?<![^\s;&|(])\#[^\n]*) | \\\n | {_BACKQUOTED} | (?P<opening>[$<>]\()
+    | (?P<redirection>(?:\d*+|&)(?:<<-|[<>]{{1,3}}[&|]?)) | (?P<operator>&& | \|\| | \|&? | (?<!=)\(\) | [;&()\n])
+    | (?P<text>'[^']*'? | \$'(?>(?:\\.|[^'\\]+)*)'? | \\. | [^\s;&|()<>'"`$\\]+ | .)"""
+_PIECE_IN_QUOTES = rf"""(?sx) {_BACKQUOTED} | (?P<opening>\$\() | (?P<text>\\. | [^"`$\\]+ | .)"""
+_HERE_DOCUMENT = rf"\d*<<-?[ \t]*((?:{_QUOTED}|[\w.-])+)"
 
 
-def tokens(script: str) -> Iterator[re.Match[str]]:
-    """Yield matches that have a `word`, an `operator`, or a `redirection` with its `target`. Words keep their quotes.
+class Piece(NamedTuple):
+    """A part of a script, such as an operator or a run of ordinary characters. A word may consist of several."""
 
-    Comments and the bodies of here-documents are skipped.
+    kind: str  # a group of _PIECE, or "document" for the body of a here-document
+    text: str
+    is_nested: bool  # true within a substitution, including its closing parenthesis
+
+
+class Token(NamedTuple):
+    """A `word`, an `operator`, or a `redirection` with its `target`. Words keep their quotes."""
+
+    word: str = ""
+    operator: str = ""
+    redirection: str = ""
+    target: str = ""
+
+
+def pieces(script: str) -> Iterator[Piece]:
+    """Yield the pieces of a script, without line continuations. An unclosed quotation runs to the end.
+
+    If no later line has its delimiter, << is taken for an arithmetic shift.
     """
-    return (token for token in re.finditer(_TOKEN, _without_here_documents(script)) if token.lastgroup)
+    unquoted, quoted, here_document = map(re.compile, (_PIECE, _PIECE_IN_QUOTES, _HERE_DOCUMENT))
+    last_starts = {line[1]: line.start() for line in re.finditer(r"(?m)^\t*(.+)", script)}
+    closers: list[str] = []  # what ends each construct that is open
+    delimiters: list[str] = []  # of the here-documents that begin on the next line
+    position = 0
+    while match := (quoted if closers[-1:] == ['"'] else unquoted).match(script, position):
+        kind = match.lastgroup
+        position = match.end()
+        is_nested = ")" in closers
+        if kind:
+            yield Piece(kind, match[0], is_nested)
+        if [match[0]] == closers[-1:]:
+            closers.pop()
+        elif match[0] == '"':
+            closers.append('"')
+        elif kind == "opening" or (is_nested and kind == "operator" and match[0] == "("):
+            closers.append(")")
+        elif kind == "redirection" and (start := here_document.match(script, match.start())):
+            delimiters.append(unquote(start[1]))
+        elif kind == "operator" and match[0] == "\n":
+            for delimiter in delimiters:
+                last_line = rf"(?m)^\t*{re.escape(delimiter)}$\n?"
+                if last_starts.get(delimiter, -1) >= position and (
+                    end := re.compile(last_line).search(script, position)
+                ):
+                    yield Piece("document", script[position : end.start()], is_nested)
+                    position = end.end()
+            delimiters.clear()
 
 
-def _without_here_documents(script: str) -> str:
-    """Remove the bodies of here-documents, including those inside substitutions.
-
-    If no later line has its delimiter, << is taken for text or for an arithmetic shift.
-    """
-    lines = [line.lstrip("\t") for line in script.split("\n")]
-    last_index = {line: index for index, line in enumerate(lines)}
-    kept = []
-    end = -1  # the index of the line that ends the latest here-document
-    for index, line in enumerate(script.split("\n")):
-        if index <= end:
+def tokens(script: str) -> Iterator[Token]:
+    """Yield the tokens of a script. Comments and the bodies of here-documents are skipped."""
+    redirection = ""  # one that still lacks its target
+    for is_word, group in groupby(pieces(script), _is_in_word):
+        if is_word:
+            word = _code_of(group)
+            yield Token(redirection=redirection, target=word) if redirection else Token(word)
+            redirection = ""
             continue
-        kept.append(line)
-        end = index
-        for delimiter in map(unquote, re.findall(_COMMENT_OR_HERE_DOCUMENT, line)):
-            if delimiter and last_index.get(delimiter, -1) > end:
-                end = lines.index(delimiter, end + 1)
-    return "\n".join(kept)
+        for piece in group:
+            if piece.kind == "redirection":
+                redirection = piece.text
+            elif piece.kind == "operator":
+                redirection = ""
+                yield Token(operator=piece.text)
 
 
-def substitutions(text: str) -> list[str]:
-    """Return the scripts in the outermost command substitutions and process substitutions of `text`."""
-    return [found[1:-1] if found.startswith("`") else found[2:-1] for found in re.findall(_SUBSTITUTION, text)]
+def _is_in_word(piece: Piece) -> bool:
+    return piece.is_nested or piece.kind in ("text", "opening", "backquoted")
+
+
+def _code_of(group: Iterator[Piece]) -> str:
+    return "".join(piece.text for piece in group if piece.kind != "document")
+
+
+def substitutions(script: str) -> Iterator[str]:
+    """Yield the scripts in the outermost command substitutions and process substitutions of `script`."""
+    for is_nested, group in groupby(pieces(script), lambda piece: piece.is_nested):
+        if is_nested:
+            yield _code_of(group).removesuffix(")")
+            continue
+        for piece in group:
+            if piece.kind == "backquoted":
+                yield piece.text[1:-1]
+            elif piece.kind == "document":  # It is expanded like a quotation that no quote ends.
+                yield from substitutions('"' + piece.text.replace('"', ""))
 
 
 def unquote(word: str) -> str:

@@ -41,7 +41,7 @@ def render_commands(script: str, directory: str, depth: int = 0) -> Iterator[Ren
         return
     outer_directories = []
     for raw_words, separator in _simple_commands(script):
-        for inner in substitutions(" ".join(word for word in raw_words if not word.startswith("'"))):
+        for inner in substitutions(" ".join(raw_words)):
             yield from render_commands(inner, directory, depth + 1)
         words = [unquote(word) for word in raw_words]
         while words and words[0] in _KEYWORDS:
@@ -73,11 +73,11 @@ def _simple_commands(script: str) -> Iterator[tuple[list[str], str]]:
     """Yield the words of each command, still quoted and without redirections, and the separator that follows it."""
     words: list[str] = []
     for token in tokens(script):
-        if token["target"] and token["target"].startswith(("<(", ">(")):
-            yield [token["target"]], ""  # The shell runs it apart from the command.
-        elif token["word"]:
-            words.append(token["word"])
-        elif token["operator"]:
-            yield words, token["operator"]
+        if token.target.startswith(("<(", ">(")):
+            yield [token.target], ""  # The shell runs it apart from the command.
+        elif token.word:
+            words.append(token.word)
+        elif token.operator:
+            yield words, token.operator
             words = []
     yield words, ""

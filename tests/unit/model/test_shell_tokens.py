@@ -19,11 +19,14 @@ from gossipd.model.shell_tokens import substitutions, tokens, unquote
         ("a # <<X\nb <<X\nc\nX", ["a", "b"]),
         ("a '<<X'\n((2 * (1<<X)))\nb", ["a", "'<<X'", "2", "*", "b"]),
         ("a $(b <<X\n1) it's\nX\n) 'c'", ["a", "$(b <<X\n)", "'c'"]),
+        ('a "$(b "c d" "(")" e', ["a", '"$(b "c d" "(")"', "e"]),
+        ("a $(b ')' $(c $(d))) e", ["a", "$(b ')' $(c $(d)))", "e"]),
+        (r"a $'it\'s' `# it's` b", ["a", r"$'it\'s'", "`# it's`", "b"]),
         (r"a `b \`c\`` d", ["a", r"`b \`c\``", "d"]),
     ],
 )
 def test_comments_redirections_and_here_documents_have_no_words(script, words):
-    assert [token["word"] for token in tokens(script) if token["word"]] == words
+    assert [token.word for token in tokens(script) if token.word] == words
 
 
 @pytest.mark.parametrize("word", [r"a\ b", r"'a\'b", r'"a\"\$\\\b"', "a\\\nb", '"a\\\nb"', "'a\\\nb'", "''", '"it\'s"'])
@@ -32,4 +35,8 @@ def test_quotes_are_removed_as_the_shell_removes_them(word):
 
 
 def test_the_outermost_substitutions_are_found():
-    assert substitutions("$(a $(b)) `c` <(d) (e) $()") == ["a $(b)", "c", "d", ""]
+    assert list(substitutions("$(a $(b)) `c` <(d) (e) $()")) == ["a $(b)", "c", "d", ""]
+
+
+def test_substitutions_count_in_double_quotes_and_here_documents_but_not_in_single_quotes_or_comments():
+    assert list(substitutions("""a "$(b)" '$(c)' <<X # $(d)\nit's "$(e)\nX""")) == ["b", "e"]

@@ -80,10 +80,11 @@ def _split(script: str) -> list[_Command]:
     groups: list[tuple[str, int, bool]] = []  # for each open group: its last word, its start, and has_other_input
     for token in tokens(script):
         command = commands[-1]
-        keyword = token["operator"] or ("" if command.words else token["word"])
-        if token["redirection"]:
-            is_kept = re.fullmatch(r"[1&]?>[>|]?", token["redirection"]) and token["target"] != "/dev/null"
-            is_replaced = token["redirection"].startswith(("<", "0<")) and not re.search(_OWN_INPUT, token[0])
+        keyword = token.operator or ("" if command.words else token.word)
+        if token.redirection:
+            is_kept = re.fullmatch(r"[1&]?>[>|]?", token.redirection) and token.target != "/dev/null"
+            is_own = re.search(_OWN_INPUT, token.redirection + token.target)
+            is_replaced = token.redirection.startswith(("<", "0<")) and not is_own
             for part in command.parts:
                 part.has_other_input |= is_replaced
                 part.is_output_kept |= bool(is_kept)
@@ -99,10 +100,10 @@ def _split(script: str) -> list[_Command]:
                 part.has_other_input |= has_other_input
         elif keyword in ("|", "|&", "()"):  # the input of a function depends on its caller
             commands.append(_Command(command.parts))
-        elif token["operator"] and (command.words or not command.sources):
+        elif token.operator and (command.words or not command.sources):
             commands.append(_Command([]))
-        elif token["word"] and keyword not in ("!", "do", "then", "elif", "else"):
-            command.words.append(token["word"])
+        elif token.word and keyword not in ("!", "do", "then", "elif", "else"):
+            command.words.append(token.word)
     for command in reversed(commands):
         if command.is_output_kept or any(_name(word) in _STORING for word in command.words):
             for source in command.sources:
