@@ -56,12 +56,6 @@ class PathOrUrl(Text):
     def __init__(self) -> None:
         super().__init__('a path such as "/health", or a URL such as "https://shop.example/health"', HTTP_BYTES_MAX)
 
-    def read(self, value: object) -> str:
-        """Return the text unchanged, or raise ValueError if it is invalid."""
-        if self.defect(value):
-            raise ValueError(self.expected)
-        return super().read(value)
-
     def defect(self, value: object) -> str:
         """Return what is wrong with the text, or ""."""
         if (defect := super().defect(value)) or not isinstance(value, str):

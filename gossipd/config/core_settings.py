@@ -5,8 +5,7 @@ The dict keys are the public TOML names. The help texts are printed in gossipd.t
 
 from __future__ import annotations
 
-from gossipd.config.setting import COUNT_MAX, Setting
-from gossipd.config.value_types import Boolean, Durations, Integer, Seconds, Tags, Text, ValueType
+from gossipd.config.value_types import COUNT_MAX, Boolean, Durations, Integer, Seconds, Setting, Tags, Text, ValueType
 from gossipd.core.serf.config import PROTOCOL_MAX, PROTOCOL_MIN, USER_EVENT_BYTES_MAX, SerfConfig
 from gossipd.core.swim.config import SwimConfig
 

@@ -1,4 +1,4 @@
-"""Finds out why a value in a TOML file is invalid, by trying common corrections, and which durations lack a unit."""
+"""Suggests what to write instead of an unknown key, an invalid value, or a duration that lacks its unit."""
 
 from __future__ import annotations
 
@@ -7,13 +7,76 @@ import tomllib
 from collections.abc import Iterator
 from contextlib import suppress
 
-from gossipd.config.setting import Setting
-from gossipd.config.value_types import Durations, Seconds, ValueType, show_duration
+from gossipd.config.schema import SETTINGS, TABLES
+from gossipd.config.sections import HANDLER, SERVICE
+from gossipd.config.serf_json import SETTING_BY_SERF_KEY
+from gossipd.config.source import did_you_mean
+from gossipd.config.value_types import Durations, Seconds, Setting, ValueType, show_duration
 
 MILLISECONDS_MIN = 100
 """A smaller number without a unit is not taken for milliseconds, unless the default is below a second."""
 MILLISECONDS_FACTOR = 50
 """Neither is a number that is less than this many times the default."""
+_COMMAND = "args cmd command exec script shell"
+_FOREIGN_KEYS = {
+    SERVICE: {
+        "url uri path endpoint https httpget httppath": "did you mean http?",
+        f"{_COMMAND} test": "did you mean run?",
+        "id service serviceid servicename": "did you mean name?",
+        "containerport targetport": "did you mean port?",
+        "period periodseconds": "did you mean interval?",
+        "failurethreshold failuresbeforecritical unhealthythreshold retries": "did you mean fall?",
+        "successthreshold successbeforepassing healthythreshold": "did you mean rise?",
+        "osservice systemd": "did you mean unit?",
+        "tlsskipverify insecure insecureskipverify": "to accept any certificate, write tls_verify = false",
+        "ca cafile cacert": "did you mean tls_verify?",
+        "scheme tls ssl tlsservername": 'write a whole URL, as in http = "https://shop.example/health"',
+        "tcp tcpsocket": "without http and run, the check is a TCP connection to port",
+        "address host": "a service always has this node's advertised address",
+        "check checks healthcheck livenessprobe readinessprobe startupprobe": (
+            "write the keys of the check, such as http or run, directly under [[service]]"
+        ),
+        "method header headers httpheaders body grpc grpcusetls h2ping udp ttl": "for such a check, use run",
+        "initialdelayseconds startperiod status": "a service is down until its check passes, so remove this key",
+        "deregistercriticalserviceafter": "a service stays listed while it is down, so remove this key",
+        "metadata annotations": "did you mean meta?",
+    },
+    "api": {
+        "port address addr host listen clientaddr": 'write the address and the port as in bind = "127.0.0.1:8500"',
+        "enable enabled": "the table [api] itself starts the API, so remove this key",
+    },
+    HANDLER: {
+        f"{_COMMAND} handler": "did you mean run?",
+        "event events type": "did you mean on?",
+    },
+}
+"""Keys that users bring from Consul, Kubernetes and Docker, where the most similar key would mislead.
+
+This has, by table, the advice for each group of keys. The keys are in lower case, without dashes and underscores.
+"""
+
+
+def suggest_key(section: str, key: str) -> str:
+    """Return a suffix for the error about an unknown key that suggests a key of the same table."""
+    word = key.lower().replace("_", "").replace("-", "")
+    for keys, advice in _FOREIGN_KEYS.get(section, {}).items():
+        if word in keys.split():
+            return f"; {advice}"
+    serf_section, _, equivalent = SETTING_BY_SERF_KEY.get(key, "").partition(".")
+    return did_you_mean(equivalent if serf_section == section else key, TABLES[section])
+
+
+def suggest_section(name: str) -> str:
+    """Return a suffix for the error about an unknown name outside all tables that suggests what to write instead.
+
+    A setting with this name is preferred, then gossipd's equivalent of a Serf key, and then the most similar section.
+    """
+    candidates = [f"{section}.{name}" for section, settings in SETTINGS.items() if name in settings]
+    if name in SETTING_BY_SERF_KEY and not candidates:
+        candidates = [SETTING_BY_SERF_KEY[name]]
+    if candidates:
+        return f"; did you mean {' or '.join(candidates)}?"
+    return did_you_mean(name, TABLES)
 
 
 def cause_suffix(value_type: ValueType, value: object) -> str:

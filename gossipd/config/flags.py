@@ -56,15 +56,12 @@ class Arguments:
 class FlagSource(ConfigSource):
     """The settings given on the command line. Error messages refer to each by its flag."""
 
+    is_command_line = True
     handler_specs_location = "--event-handler"
 
-    def origin(self, section: str, key: str) -> str:
+    def origin(self, section: str, key: str, table_number: int = 0) -> str:
         """Return the flag that sets `section.key`."""
         return next(name for name, flag in FLAGS.items() if (flag.section, flag.key) == (section, key))
-
-    def where(self, section: str, key: str = "", table_number: int = 0) -> str:
-        """Return the flag that sets `section.key`, as the prefix of an error message."""
-        return self.origin(section, key)
 
 
 def _help_formatter(prog: str) -> argparse.HelpFormatter:
@@ -96,6 +93,7 @@ def parser() -> argparse.ArgumentParser:
             name,
             action="append" if flag.repeatable else "store",
             dest=f"{flag.section}.{flag.key}",
+            type=_parse_tag if flag.key == "tags" else str,
             metavar=flag.metavar,
             help=f"{flag.help}; repeatable" if flag.repeatable else flag.help,
         )
@@ -115,26 +113,19 @@ def parse(argv: Sequence[str]) -> Arguments:
     For --help and --version this prints the text and raises SystemExit(0). For an invalid flag it prints the error and
     raises SystemExit(2). The values of the settings are checked later, by the loader.
     """
-    argument_parser = parser()
-    parsed = vars(argument_parser.parse_args(argv))
+    parsed = vars(parser().parse_args(argv))
     values: dict[str, dict[str, Any]] = {}
     for flag in FLAGS.values():
         value = parsed[f"{flag.section}.{flag.key}"]
-        if value is None:
-            continue
-        if flag.key == "tags":
-            value = _parse_tags(value, argument_parser)
-        values.setdefault(flag.section, {})[flag.key] = value
+        if value is not None:
+            values.setdefault(flag.section, {})[flag.key] = dict(value) if flag.key == "tags" else value
     flags = FlagSource(values, handler_specs=parsed["event_handler"])
     return Arguments(paths=parsed["config"], check_only=parsed["check"], flags=flags)
 
 
-def _parse_tags(pairs: list[str], argument_parser: argparse.ArgumentParser) -> dict[str, str]:
-    """Convert the KEY=VALUE arguments of --tag to a dict. Exit with a usage error if one is malformed."""
-    tags = {}
-    for pair in pairs:
-        key, equals, value = pair.partition("=")
-        if not key or not equals:
-            argument_parser.error(f"argument --tag: expected KEY=VALUE, not {pair!r}")
-        tags[key] = value
-    return tags
+def _parse_tag(pair: str) -> tuple[str, str]:
+    """Split a KEY=VALUE argument of --tag. Raises ArgumentTypeError, which argparse reports as a usage error."""
+    key, equals, value = pair.partition("=")
+    if not key or not equals:
+        raise argparse.ArgumentTypeError(f"expected KEY=VALUE, not {pair!r}")
+    return key, value

@@ -1,6 +1,8 @@
 """Finds the files in a settings directory that seem to be meant as settings, but are not read.
 
-The directory also holds scripts, templates, keys and backups, which must cause no warning.
+An unread file causes a warning if its name or its content is that of settings, unless it is a backup or is in use.
+Neither test suffices alone: only the name reveals Consul's `shop.hcl`, and only the content reveals `shop.tmol`. The
+directory also holds scripts, templates and keys, which must cause no warning.
 """
 
 from __future__ import annotations

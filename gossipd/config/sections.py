@@ -12,8 +12,8 @@ from typing import Any
 from gossipd.config.check_url import PathOrUrl, Verification
 from gossipd.config.handlers import AFTER_S, INTERVAL_S, REMIND_MIN_S, TIMEOUT_S
 from gossipd.config.services import CHECK_INTERVAL_S
-from gossipd.config.setting import COUNT_MAX, Setting
 from gossipd.config.value_types import (
+    COUNT_MAX,
     AddressText,
     Boolean,
     Choice,
@@ -24,6 +24,7 @@ from gossipd.config.value_types import (
     ListOf,
     Seconds,
     SeedList,
+    Setting,
     Tags,
     Text,
     ValueType,
@@ -360,11 +361,13 @@ HANDLER_SETTINGS: dict[str, Setting] = {
         "isolated and reconnected. With the value members, the script receives the whole member list, once at "
         "start-up and again after changes. With the value trouble, it runs when something that gossipctl status "
         "reports has lasted for a while, and again when that is over.",
+        target="filters",
     ),
     "run": Setting(
         Text("a command for /bin/sh", pattern=r".*\S.*"),
         "",
         "The command to run with /bin/sh -c. This key is required.",
+        target="script",
     ),
     "user": Setting(
         Text("a user name", pattern=r"\S*"),
@@ -397,24 +400,30 @@ HANDLER_SETTINGS: dict[str, Setting] = {
         "applies only to handlers that run for the same member. Queries never wait in a queue.",
     ),
     "timeout": Setting(
-        Seconds(0.1), TIMEOUT_S, "The time limit for one run. When it expires, the script and its processes are killed."
+        Seconds(0.1),
+        TIMEOUT_S,
+        "The time limit for one run. When it expires, the script and its processes are killed.",
+        target="timeout_s",
     ),
     "interval": Setting(
         Seconds(0.1),
         INTERVAL_S,
         "The minimum time between two runs of a members handler. The first change runs the script immediately, and "
         "further changes run it at most once per interval. Other handlers cannot have this key.",
+        target="interval_s",
     ),
     "after": Setting(
         Seconds(0.0),
         AFTER_S,
         "The time for which a trouble must last before a trouble handler runs. Other handlers cannot have this key.",
+        target="after_s",
     ),
     "remind": Setting(
         Seconds(REMIND_MIN_S, allow_zero=True),
         0.0,
         "While a trouble lasts, a trouble handler runs again at this interval, with the state reminder and the id of "
         'the alert. With "0s", there are no reminders. Other handlers cannot have this key.',
+        target="remind_s",
     ),
     "once": Setting(
         Text(f'{_NAME_RULE}, such as "alert"', bytes_max=NAME_LENGTH_MAX, pattern=f"({_LABEL})?"),
@@ -500,11 +509,12 @@ SERVICE_SETTINGS: dict[str, Setting] = {
         "The systemd service that provides this service. The service is down while the unit is not active, and from "
         "5 seconds before systemd stops it. This needs: systemctl enable --now gossipd-drain@UNIT",
     ),
-    "interval": Setting(Seconds(0.1), CHECK_INTERVAL_S, "The time between two checks."),
+    "interval": Setting(Seconds(0.1), CHECK_INTERVAL_S, "The time between two checks.", target="interval_s"),
     "timeout": Setting(
         Seconds(0.1, allow_zero=True),
         0.0,
         'The time limit for one check. With "0s", it is the interval or 2 seconds, whichever is longer.',
+        target="explicit_timeout_s",
     ),
     "fall": Setting(
         Integer(0, CHECK_COUNT_MAX, "checks"),

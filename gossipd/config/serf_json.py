@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Any
 
-from gossipd.config.setting import COUNT_MAX
 from gossipd.config.source import ConfigSource, NotUtf8, did_you_mean, printable_name, read_text
 from gossipd.config.syntax_errors import json_syntax_error
-from gossipd.config.value_types import got_suffix, is_address, read_duration
+from gossipd.config.value_types import COUNT_MAX, got_suffix, is_address, read_duration
 from gossipd.core.addresses import ANY_IP4, WILDCARDS, format_address, parse_address
 from gossipd.core.swim.config import DEFAULT_PORT
 from gossipd.errors import ConfigError
@@ -116,11 +116,6 @@ def _clamp_duration(value: Any, minimum_s: float = 0.01) -> Any:
     return minimum_s if seconds > 0 else None
 
 
-def _clamp_duration_to_second(value: Any) -> Any:
-    """Raise a positive duration to at least one second, for the keys where Serf does the same."""
-    return _clamp_duration(value, minimum_s=1.0)
-
-
 CONVERSIONS: dict[str, Callable[[Any], Any]] = {
     "role": lambda value: {"role": value},
     "bind": _convert_bind,
@@ -130,8 +125,8 @@ CONVERSIONS: dict[str, Callable[[Any], Any]] = {
     "mdns.disable_ipv4": _negate,
     "mdns.disable_ipv6": _negate,
     **dict.fromkeys(SEED_KEYS, lambda value: list(filter(is_address, value))),
-    "retry_interval": _clamp_duration_to_second,
-    "broadcast_timeout": _clamp_duration_to_second,
+    "retry_interval": partial(_clamp_duration, minimum_s=1.0),  # Serf has the same minimum for these two.
+    "broadcast_timeout": partial(_clamp_duration, minimum_s=1.0),
     "retry_max_attempts": _clamp_count,
     "skip_leave_on_interrupt": _negate,
     "disable_name_resolution": _negate,
@@ -168,28 +163,15 @@ class SerfSettings(ConfigSource):
             if serf_key in CONVERSIONS:
                 value = CONVERSIONS[serf_key](value)
             if value is not None:
-                self._store(serf_key, setting, value)
-
-    def _store(self, serf_key: str, setting: str, value: Any) -> None:
-        """Store `value` for `setting` ("section.key"), merged with a table or list that another Serf key put there."""
-        section, _, key = setting.partition(".")
-        table = self.values.setdefault(section, {})
-        earlier = table.get(key)
-        if isinstance(value, dict) and isinstance(earlier, dict):
-            value = earlier | value
-        elif isinstance(value, list) and isinstance(earlier, list):
-            value = earlier + value
-        table[key] = value
-        self._serf_keys[setting] = serf_key
+                section, _, key = setting.partition(".")
+                table = self.values.setdefault(section, {})
+                table[key] = self.combine(table.get(key), value)  # Several Serf keys may share a setting.
+                self._serf_keys[setting] = serf_key
 
     def serf_key_of(self, section: str, key: str) -> str:
         """Return the Serf key that set `section.key` in this source, or gossipd's name if none did."""
-        setting = super().where(section, key)
+        setting = f"{section}.{key}"
         return self._serf_keys.get(setting, setting)
-
-    def where(self, section: str, key: str = "", table_number: int = 0) -> str:
-        """Return the Serf key that set `section.key`, as the prefix of an error message."""
-        return self.serf_key_of(section, key)
 
     def spelling(self, section: str, key: str) -> str:
         """Return Serf's key for `section.key`, even if this source does not set it."""
@@ -254,7 +236,7 @@ class SerfFile(SerfSettings):
         ]
         self.notices = notices
 
-    def origin(self, section: str, key: str) -> str:
+    def origin(self, section: str, key: str, table_number: int = 0) -> str:
         """Return `FILE:LINE` for a setting, or only the file if the line cannot be found."""
         return self._file_and_line(self.serf_key_of(section, key))
 

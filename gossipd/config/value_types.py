@@ -1,4 +1,4 @@
-"""The types of setting values. Each type checks a raw TOML value, converts it, and formats it as TOML again.
+"""`Setting` and the types of its value. Each type checks a raw TOML value, converts it, and formats it as TOML again.
 
 These classes are written by hand so that one table of settings can drive the checks, the manual page and the example
 file. pydantic is no alternative: Debian 12 ships version 1.10, PyPI has version 2, and neither reports line numbers.
@@ -13,7 +13,9 @@ import re
 import socket
 from abc import ABC, abstractmethod
 from binascii import a2b_base64, b2a_base64
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, NamedTuple
 
 from gossipd.base.utf8_mode import typed_text
 from gossipd.config.source import did_you_mean, printable_name
@@ -21,6 +23,8 @@ from gossipd.core.addresses import ANY_IP6, parse_address
 from gossipd.core.event_filters import KINDS, EventFilter, parse_filter
 from gossipd.errors import CommandError
 
+COUNT_MAX = 1_000_000
+"""The upper limit for counts and sizes that have no natural limit."""
 INTERFACE_BYTES_MAX = 15
 """The longest name of a network interface (IFNAMSIZ in linux/if.h, minus the terminating NUL)."""
 DURATION_MAX_S = float(1 << 63) / 1e9
@@ -50,11 +54,24 @@ class ValueType(ABC):
 
     def show(self, value: object) -> str:
         """Format a value that `read` returned as TOML, on one line."""
-        return _inline_toml(value)
+        return to_toml(value)
 
     def defect(self, value: object) -> str:
         """Return what is wrong with a raw value if `expected` may not make that clear, or else ""."""
         return ""
+
+
+class Setting(NamedTuple):
+    """The type, default value and documentation of one setting."""
+
+    value_type: ValueType
+    default: Any
+    help: str  # full sentences, which appear in the manual page and in the example file
+    target: str = ""  # "swim.FIELD" or "serf.FIELD" for the core, or a differently named field of Handler or Service
+
+    def default_text(self) -> str:
+        """Return the default as TOML. If it depends on the profile, this is the default for lan."""
+        return self.value_type.show(self.default)
 
 
 class Text(ValueType):
@@ -66,32 +83,24 @@ class Text(ValueType):
     def __init__(self, expected: str = "a string", bytes_max: int = 0, pattern: str = ".*") -> None:
         self.expected = expected
         self._bytes_max = bytes_max
-        self._pattern = pattern
+        self._pattern = f"(?s){pattern}"
 
     def read(self, value: object) -> str:
         """Return the string, or raise ValueError if it is invalid."""
         if self._bytes_max and isinstance(value, str):  # It has to be UTF-8, whereas a script keeps its bytes.
             value = typed_text(value)
-        if (
-            not isinstance(value, str)
-            or "\0" in value
-            or (self._bytes_max and not self._fits(value))
-            or not re.fullmatch(self._pattern, value, re.DOTALL)
-        ):
+        if not isinstance(value, str) or "\0" in value or self.defect(value) or not re.fullmatch(self._pattern, value):
             raise ValueError(self.expected)
         return value
 
     def defect(self, value: object) -> str:
         """Return a clause that says that the string is too long, or ""."""
-        is_too_long = isinstance(value, str) and self._bytes_max and not self._fits(value)
-        return f"it is longer than {self._bytes_max} bytes" if is_too_long else ""
-
-    def _fits(self, value: str) -> bool:
-        """Return True if `value` can be encoded as UTF-8 within the size limit."""
-        try:
-            return len(value.encode()) <= self._bytes_max
-        except UnicodeError:
-            return False
+        if not (self._bytes_max and isinstance(value, str)):
+            return ""
+        with suppress(UnicodeError):
+            if len(value.encode()) <= self._bytes_max:
+                return ""
+        return f"it is longer than {self._bytes_max} bytes"
 
 
 class InterfaceText(Text):
@@ -184,7 +193,7 @@ class Seconds(ValueType):
     def show(self, value: object) -> str:
         """Format a number of seconds as a TOML string such as "1h30m"."""
         assert isinstance(value, float | int)
-        return quote(show_duration(value))
+        return to_toml(show_duration(value))
 
 
 class Durations(ValueType):
@@ -213,7 +222,7 @@ class Durations(ValueType):
     def show(self, value: object) -> str:
         """Format numbers of seconds as a TOML array of strings."""
         assert isinstance(value, tuple)
-        return toml_array(map(show_duration, value))
+        return to_toml([show_duration(seconds) for seconds in value])
 
 
 class AddressText(ValueType):
@@ -414,7 +423,7 @@ class Key(ValueType):
     def show(self, value: object) -> str:
         """Format a key as a TOML string in base64."""
         assert isinstance(value, bytes)
-        return quote(b2a_base64(value, newline=False).decode())
+        return to_toml(b2a_base64(value, newline=False).decode())
 
 
 class Filters(ValueType):
@@ -429,8 +438,11 @@ class Filters(ValueType):
         for item in value:
             if not isinstance(item, str):
                 raise ValueError(self.expected + got_suffix(item))
-            if self._intended_filters(item) != [item]:
-                raise ValueError(self.expected + got_suffix(item) + self._suggestion(item))
+            if (intended := self._intended_filters(item)) != [item]:
+                advice = (
+                    f"; did you mean {', '.join(map(to_toml, intended))}?" if intended else did_you_mean(item, KINDS)
+                )
+                raise ValueError(self.expected + got_suffix(item) + advice)
         return tuple(map(parse_filter, value))
 
     @staticmethod
@@ -450,17 +462,10 @@ class Filters(ValueType):
         except CommandError:
             return []
 
-    def _suggestion(self, text: str) -> str:
-        """Return a suffix for the error about the invalid filter `text` that suggests what to write instead."""
-        intended = self._intended_filters(text)
-        if intended:
-            return f"; did you mean {', '.join(map(quote, intended))}?"
-        return did_you_mean(text, KINDS)
-
     def show(self, value: object) -> str:
         """Format parsed filters as a TOML array of strings."""
         assert isinstance(value, tuple)
-        return toml_array(f"{kind}:{name}" if name else kind for kind, name in value)
+        return to_toml([f"{kind}:{name}" if name else kind for kind, name in value])
 
 
 def got_suffix(value: object) -> str:
@@ -522,27 +527,17 @@ def show_duration(seconds: float) -> str:
     return (f"{hours}h" if hours else "") + (f"{minutes}m" if minutes else "")
 
 
-def quote(text: str) -> str:
-    """Format `text` as a TOML string that is safe to print on a terminal."""
-    return _inline_toml(text)
-
-
-def toml_array(strings: Iterable[str]) -> str:
-    """Format strings as a TOML array on one line."""
-    return _inline_toml(tuple(strings))
-
-
-def _inline_toml(value: object) -> str:
-    """Format a scalar, tuple or dict as a TOML value on one line, with unprintable characters escaped.
+def to_toml(value: object) -> str:
+    """Format a scalar, sequence or dict as a TOML value on one line, with unprintable characters escaped.
 
     tomli_w formats the scalars. It would spread arrays and tables over several lines, so those are joined here.
     """
     import tomli_w
 
-    if isinstance(value, tuple):
-        return "[" + ", ".join(map(_inline_toml, value)) + "]"
+    if isinstance(value, tuple | list):
+        return "[" + ", ".join(map(to_toml, value)) + "]"
     if isinstance(value, dict):
-        pairs = ", ".join(f"{_inline_toml(key)} = {_inline_toml(item)}" for key, item in value.items())
+        pairs = ", ".join(f"{to_toml(key)} = {to_toml(item)}" for key, item in value.items())
         return f"{{ {pairs} }}" if pairs else "{}"
     literal = tomli_w.dumps({"value": value}).removeprefix("value = ").removesuffix("\n")
     # tomli_w escapes only what TOML requires. It leaves tabs, non-ASCII control characters, which a terminal would

@@ -1,5 +1,9 @@
 """Finds the members whose own values have made a template fail. Every other failure is the template's.
 
+It is not enough that the template fails with a member and works without it: a typo in a branch that only some members
+take would then remove those servers from the file. So an exception counts against a member only if one of its tags is
+missing, empty or an impossible number.
+
 A printed text may be unsafe because of a member's value, or because the template adds a space of its own. To tell, the
 template is rendered again with the offending character replaced in the members' values, by a different placeholder for
 each member. A member is at fault if its placeholder turns up in that text. Only one tag or field is changed at a time,
@@ -9,53 +13,56 @@ so that conditions on the others keep their results.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
+
+import jinja2
 
 from gossipd.render.environment import PLAIN_WORD, MissingTag, MissingTagError, Record, Tags, Trace
 from gossipd.render.limits import RANGE_ITEMS_MAX, RangeTooLong
 
+# These errors depend on a value rather than on its type.
+VALUE_ERRORS = (jinja2.UndefinedError, ValueError, ArithmeticError)
 PLACEHOLDERS = range(0xF0000, 0x110000)  # These are Unicode's planes for private use.
 _NAMES = None  # In place of a key, this stands for the names of the tags.
 
 
-def blame_for_error(error: Exception, reads: list[tuple[Tags, str]]) -> tuple[str, str] | None:
-    """Return the member whose tag has caused `error` and the reason, or None. `reads` has the tags that were read."""
+def blame_for_error(error: Exception, reads: list[tuple[Tags, str]], keys_in_line: set[str]) -> tuple[str, str]:
+    """Return the member whose tag has caused `error` or else "", and a better reason than the error's own or else "".
+
+    `reads` has the tags that were read, and `keys_in_line` the names of those that the failing line computes with.
+    """
     if isinstance(error, MissingTagError):
         return error.member_name, str(error)
-    # Python names only the type of an unsuitable operand, so the tag that was read last is taken to be the one.
-    lacks_value = isinstance(error, TypeError) and any(name in str(error) for name in (MissingTag.__name__, "NoneType"))
     for tags, key in reversed(reads):
-        if key not in tags:
-            if lacks_value:
+        if reason := _why_unsuitable(tags, key, error, key in keys_in_line):
+            return tags.member_name, reason
+    if reads and isinstance(error, VALUE_ERRORS):
+        tags, key = reads[-1]
+        if key in keys_in_line:
+            if not tags.get(key):
                 return tags.member_name, tags.describe_missing(key)
-        elif isinstance(error, (OverflowError, ValueError)) and _is_infinite_or_nan(tags[key]):
-            return tags.member_name, f'the tag "{key}" is not a finite number'
-    return None
+            return "", f"{error}; {tags.member_name} has {key}={tags[key]!r}"
+    return "", ""
 
 
-def _is_infinite_or_nan(text: str) -> bool:
-    try:
-        return not math.isfinite(float(text))
-    except ValueError:
-        return False
-
-
-def blame_for_range(
-    error: RangeTooLong, reads: list[tuple[Tags, str]], keys_in_line: Container[str]
-) -> tuple[str, str] | None:
-    """Return the member whose tag has made a range too long and the reason, or None.
-
-    The tag must reach the limit by itself, and either be a bound of the range or be read in the same line.
-    """
-    for tags, key in reversed(reads):
-        with suppress(ValueError, OverflowError):
-            text = tags.get(key, "")
+def _why_unsuitable(tags: Tags, key: str, error: Exception, is_in_line: bool) -> str:
+    """Return how the tag `key` explains this kind of `error`, or "" if it does not."""
+    if key not in tags:
+        # Python names only the type of an unsuitable operand, so the tag that was read last is taken to be the one.
+        names_no_value = any(name in str(error) for name in (MissingTag.__name__, "NoneType"))
+        return tags.describe_missing(key) if isinstance(error, TypeError) and names_no_value else ""
+    text = tags[key]
+    with suppress(ValueError, OverflowError):
+        if isinstance(error, (OverflowError, ValueError)) and not math.isfinite(float(text)):
+            return f'the tag "{key}" is not a finite number'
+        if isinstance(error, RangeTooLong):
+            # The tag must reach the limit by itself, and either be a bound of the range or be read in the same line.
             number = int(text) if text.isdecimal() else int(float(text))
-            if abs(number) >= RANGE_ITEMS_MAX and (number in error.bounds or key in keys_in_line):
-                return tags.member_name, f'the tag "{key}" is too large: {error}'
-    return None
+            if abs(number) >= RANGE_ITEMS_MAX and (number in error.bounds or is_in_line):
+                return f'the tag "{key}" is too large: {error}'
+    return ""
 
 
 def blame_for_unsafe(

@@ -13,14 +13,11 @@ from typing import NamedTuple
 import jinja2
 from jinja2 import nodes
 
-from gossipd.render.blame import blame_for_error, blame_for_range, blame_for_unsafe
+from gossipd.render.blame import blame_for_error, blame_for_unsafe
 from gossipd.render.environment import Environment, Fields, LimitExceeded, Missing, Record, Tags, TemplateBug, Trace
-from gossipd.render.limits import Overrun, RangeTooLong, join_output, run_limited
+from gossipd.render.limits import Overrun, join_output, run_limited
 from gossipd.render.managed_file import Rejected
 from gossipd.render.syntax import strings_in, tags_computed_with, unquoted_values, yields_members
-
-# These errors depend on a value rather than on its type.
-VALUE_ERRORS = (jinja2.UndefinedError, ValueError, ArithmeticError)
 
 NEEDS_BLOCK = "'own_words' exists only with the option --block of gossipctl render"
 
@@ -59,8 +56,6 @@ class Template:
         if trace.unsafe:
             reasons = blame_for_unsafe(trace.unsafe, members, self._trace)
             raise BadValues(reasons) if reasons else TemplateBug(next(iter(trace.unsafe.values())))
-        if isinstance(trace.error, jinja2.TemplateSyntaxError):
-            raise self._syntax_bug(trace.error)
         if trace.error:
             raise self._classify(trace.error, list(trace.reads))
         self._reject_unquoted_values(members)
@@ -71,20 +66,9 @@ class Template:
         trees = self._environment.trees
         frames = [frame for frame in extract_tb(error.__traceback__) if frame.filename in trees]
         keys_in_line = set(tags_computed_with(trees[frames[-1].filename], frames[-1].lineno or 0)) if frames else set()
-        if isinstance(error, RangeTooLong):
-            blamed = blame_for_range(error, reads, keys_in_line)
-        else:
-            blamed = blame_for_error(error, reads)
-        if blamed:
-            name, reason = blamed
-            return BadValues({name: self._describe_error(error, reason)})
-        if reads and isinstance(error, VALUE_ERRORS):
-            tags, key = reads[-1]
-            if key in keys_in_line:
-                if not tags.get(key):
-                    return BadValues({tags.member_name: self._describe_error(error, tags.describe_missing(key))})
-                return TemplateBug(self._describe_error(error, f"{error}; {tags.member_name} has {key}={tags[key]!r}"))
-        return TemplateBug(self._describe_error(error))
+        name, reason = blame_for_error(error, reads, keys_in_line)
+        message = self._describe_error(error, reason)
+        return BadValues({name: message}) if name else TemplateBug(message)
 
     def _trace(self, members: list[Record]) -> Trace:
         """Render the template once, and return what has happened. Raises LimitExceeded."""
@@ -130,9 +114,7 @@ class Template:
             tree = environment.trees[str(path)]
         except Overrun as error:
             raise LimitExceeded(f"{path}: {error}") from None
-        except jinja2.TemplateSyntaxError as error:
-            raise self._syntax_bug(error) from None
-        except Exception as error:  # for example, the name leads out of the directory, or the nesting is too deep
+        except Exception as error:  # invalid syntax, a name that leads out of the directory, or too deep nesting
             raise TemplateBug(self._describe_error(error)) from None
         self._reject_unknown_filters(tree, path or name)
         references = []
@@ -168,12 +150,10 @@ class Template:
         ]
         return min(lines, default=0)
 
-    def _syntax_bug(self, error: jinja2.TemplateSyntaxError) -> TemplateBug:
-        """Return the error to report for invalid syntax, which names the file and the line."""
-        return TemplateBug(f"{error.filename or self.path}:{error.lineno}: {error.message}")
-
     def _describe_error(self, error: Exception, reason: str = "") -> str:
         """Return the `reason` or else the message of `error`, with the template's file and, if known, the line."""
+        if isinstance(error, jinja2.TemplateSyntaxError):
+            return f"{error.filename or self.path}:{error.lineno}: {error.message}"
         # Jinja2 adds a frame to the traceback for each template line involved.
         frames = [frame for frame in extract_tb(error.__traceback__) if not frame.filename.endswith(".py")]
         if isinstance(error, jinja2.TemplateNotFound):

@@ -19,15 +19,7 @@ from gossipd.config.loader import config_files, handlers_in, load
 from gossipd.config.schema import Config
 from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource, read_text
-from gossipd.config.value_types import (
-    Tags,
-    is_address,
-    parse_seed_lines,
-    quote,
-    split_comma_separated_tags,
-    split_seed,
-    toml_array,
-)
+from gossipd.config.value_types import is_address, parse_seed_lines, split_comma_separated_tags, split_seed, to_toml
 from gossipd.core.event_filters import KINDS, QUERY
 from gossipd.daemon.handlers.dispatch.needs import unmet_needs
 from gossipd.daemon.handlers.launch.log_text import abbreviate
@@ -54,6 +46,7 @@ SHEBANG_BYTES_MAX = 256
 SCRIPT_CHARACTERS_MAX = 1 << 16
 """This much of a script file is searched for syntax that its shell would misread."""
 _WINDOWS_SHEBANG = re.compile(rb"\xef\xbb\xbf#!|#!.*\r\n")
+"""Matches if a byte order mark or a CRLF hides a script's `#!` interpreter from the kernel."""
 _LEADING_PATH = re.compile(r"\s*(/[\w./@%+:,=-]+)(?=\s|$)")
 """Matches the first word of a command if it is an absolute path in which the shell would expand nothing."""
 
@@ -102,14 +95,14 @@ def run_check(arguments: Arguments) -> None:
     if not (paths or arguments.flags.values or arguments.flags.handler_specs):
         paths = [SERVICE_SETTINGS]
     credential_error = check_credential()  # This needs root, so it comes before the switch of user.
-    directory = "/" if _has_service_settings(paths) else "."  # The handlers start there.
-    templates = HandlerTemplates(directory)
+    for_service = any(SERVICE_SETTINGS in (path, os.path.dirname(path)) for path in paths)
+    templates = HandlerTemplates("/" if for_service else ".")
     handlers: Sequence[Handler] = ()
     with suppress(ConfigError):  # `read_settings` raises it again.
         # A handler that names its user may have a template that the service's user cannot read.
         handlers = load(paths, arguments.flags).handlers
         templates.check(handler for handler in handlers if handler.user)
-    signers = SignersCheck(handlers, _has_service_settings(paths))
+    signers = SignersCheck(handlers, for_service)
     unmet = [*needs_warnings(handlers, only_with_user=True)]  # The service's user may be unable to examine these.
     become_service_user()
     if is_service_user():
@@ -133,11 +126,6 @@ def run_check(arguments: Arguments) -> None:
         raise ConfigError("\n".join(templates.errors))
     compiled = f", {_count_of(len(templates.compiled), 'template')} compiled" if templates.compiled else ""
     print(f"{_count_of(len(files), 'settings file')} read{compiled}: no errors, {_count_of(len(warnings), 'warning')}")
-
-
-def _has_service_settings(paths: Iterable[str]) -> bool:
-    """Return True if one of the `paths` is the packaged service's settings directory, or a file in it."""
-    return any(path == SERVICE_SETTINGS or os.path.dirname(path) == SERVICE_SETTINGS for path in paths)
 
 
 def check_credential() -> str:
@@ -276,21 +264,10 @@ def check_program(command: str, user: str = "") -> str:
     is_executable = mode & 0o111 if user else os.access(path, os.X_OK)
     if not stat.S_ISREG(mode) or not is_executable:
         return f"{path}: is not an executable file"
-    if _has_windows_shebang(path):
-        return f"{path}: cannot be executed: save it with Unix line endings and without a byte order mark"
+    with suppress(OSError), open(path, "rb") as file:
+        if _WINDOWS_SHEBANG.match(file.readline(SHEBANG_BYTES_MAX)):
+            return f"{path}: cannot be executed: save it with Unix line endings and without a byte order mark"
     return ""
-
-
-def _has_windows_shebang(path: str) -> bool:
-    """Return True if a byte order mark or a CRLF hides the script's `#!` interpreter from the kernel.
-
-    Returns False if the file cannot be read.
-    """
-    try:
-        with open(path, "rb") as file:
-            return bool(_WINDOWS_SHEBANG.match(file.readline(SHEBANG_BYTES_MAX)))
-    except OSError:
-        return False
 
 
 def seed_warnings(seeds: Iterable[str]) -> Iterator[str]:
@@ -327,7 +304,7 @@ def comma_warnings(config: Config) -> Iterator[str]:
         if intended_tags := split_comma_separated_tags(key, value):
             yield (
                 f"{config.node.tags_file or config.where('node', 'tags')}: {key} is one tag with the value "
-                f"{quote(value)}; for several, write {Tags().show(intended_tags)}, or repeat --tag"
+                f"{to_toml(value)}; for several, write {to_toml(intended_tags)}, or repeat --tag"
             )
     for name in config.discovery.interfaces:
         if "," in name:
@@ -354,8 +331,8 @@ def _split_filter(kind: str, name: str) -> list[str]:
 
 def _single_name_warning(text: str, intended_names: Iterable[str]) -> str:
     """Return the warning that `text` is a single name, with the TOML list of `intended_names` to write instead."""
-    suggestion = toml_array(name.strip() for name in intended_names)
-    return f"{quote(text)} is treated as one name; for several, write {suggestion}"
+    suggestion = to_toml([name.strip() for name in intended_names])
+    return f"{to_toml(text)} is treated as one name; for several, write {suggestion}"
 
 
 def readable_key_warnings(config: Config) -> Iterator[str]:

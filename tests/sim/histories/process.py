@@ -16,8 +16,7 @@ from gossipd.core.dns.messages import A
 from gossipd.core.dns.zones import Code
 from gossipd.core.serf.members.rejoin import AddressSource
 from gossipd.core.services.announcer import Announcer
-from gossipd.ctl.commands.render.selection import choose_members, keep_listed
-from gossipd.ctl.commands.render.service import providers_of, used_instances
+from gossipd.ctl.commands.render.selection import choose_members, keep_listed, providers_of, used_instances
 from gossipd.daemon.dns.view import CurrentZones
 from gossipd.daemon.readiness import RETURN_TIMEOUT_S, ViewReadiness
 from gossipd.daemon.rpc.records import member_record

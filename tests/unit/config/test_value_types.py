@@ -24,10 +24,10 @@ from gossipd.config.value_types import (
     Text,
     got_suffix,
     parse_seed_lines,
-    quote,
     read_duration,
     show_duration,
     split_comma_separated_tags,
+    to_toml,
 )
 
 ADDRESSES = ListOf(AddressText(required=True), "a list of addresses")
@@ -277,13 +277,13 @@ def test_any_tags_survive_being_shown(tags):
 @pytest.mark.parametrize("char", ["\0", "\t", "\r", "\n", "\x1b", "\x7f", "\x9b", "\u202e", "\u2028", '"', "\\", "é"])
 def test_a_quoted_string_is_printable_and_parses_to_the_same_value(char):
     text = f"a{char}t\\{char}"
-    assert quote(text).isprintable()
-    assert tomllib.loads(f"value = {quote(text)}")["value"] == text
+    assert to_toml(text).isprintable()
+    assert tomllib.loads(f"value = {to_toml(text)}")["value"] == text
 
 
 def test_a_surrogate_is_shown_escaped():
     """TOML cannot hold one, but a flag can, and `gossipctl config` must still be able to print it."""
-    assert quote("a\udcff") == '"a\\U0000dcff"'
+    assert to_toml("a\udcff") == '"a\\U0000dcff"'
 
 
 def test_lists_and_tables_are_shown_on_one_line():

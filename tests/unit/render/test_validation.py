@@ -8,11 +8,11 @@ import tomllib
 
 import pytest
 
-from gossipd.daemon.settings.check_templates import validate_templates
+from gossipd.daemon.settings.check_templates import FILES_MAX
 from gossipd.render.jinja_install import jinja2_install_command
 from gossipd.render.shell_script import NESTING_MAX, render_commands
-from gossipd.render.validation import FILES_MAX
 from tests.support.paths import ROOT
+from tests.unit.render.support import validate_templates
 
 BROKEN = "fine\n{% for m in members %}\n{{ m.name }\n"
 
@@ -48,6 +48,7 @@ def test_the_template_is_found_however_the_command_is_written(tmp_path, script):
         "ssh lb gossipctl render a b",
         "gossipctl event render a",
         "gossipctl render --help",
+        "gossipctl render --help t.j2",
         "gossipctl members 'unclosed",
     ],
 )

@@ -13,6 +13,7 @@ import signal
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from difflib import unified_diff
 from functools import partial
 
 from gossipd.base.text import printable
@@ -134,8 +135,6 @@ class _Draft:
 
 def _show_difference(arguments: Arguments, path: str, block: Block | None) -> None:
     """Print a unified diff between the file at `path` and the newly rendered text."""
-    from difflib import unified_diff
-
     before = b"" if path == os.devnull else read_if_exists(path) or b""
     draft = _Draft(arguments, path, block, before)
     try:

@@ -18,8 +18,7 @@ from gossipd.client.filters import anchored
 from gossipd.client.services import services_in
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.commands.render.rejections import without_bad_values
-from gossipd.ctl.commands.render.selection import Selection, members_in_text, read_text
-from gossipd.ctl.commands.render.service import providers_of
+from gossipd.ctl.commands.render.selection import Selection, members_in_text, providers_of, read_text
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.model.generated_files import hidden_sibling
@@ -98,9 +97,8 @@ class Safeguard:
     def _lost_servers(self, text: str, selects_nobody: bool) -> set[str]:
         """Return the names of the servers that `text` no longer has, although they could get traffic."""
         service = self._arguments.service()
-        if service == read_text(self._earlier_path).strip() != "" and not providers_of(
-            service, self._selection.everyone
-        ):
+        was_listed = service and service == read_text(self._earlier_path).strip()
+        if was_listed and not providers_of(service, self._selection.everyone):
             return set()
         with connect(self._arguments) as client:
             usable = [member for member in client.members() if self._could_serve(member)]

@@ -7,24 +7,19 @@ import re
 from time import sleep, time
 from typing import NamedTuple
 
-from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
+from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member, ServiceInstance
 from gossipd.client.daemon_state import DaemonState
+from gossipd.client.services import list_instances, services_in
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.members.command import member_json, validate_expressions
-from gossipd.ctl.commands.render.service import (
-    all_instances,
-    describe_unknown,
-    providers_of,
-    undrained_providers,
-    used_instances,
-)
 from gossipd.ctl.commands.services import instance_json
 from gossipd.ctl.connection import connect
+from gossipd.ctl.service_names import suggest_service
 from gossipd.ctl.text.output import json_line, warn
 from gossipd.files.writer import read_if_exists
 from gossipd.model.generated_files import hidden_sibling
 from gossipd.model.panic_threshold import GONE, Failure, serving_members, without_left_or_displaced
-from gossipd.model.services.catalog import possibly_running, serving_providers
+from gossipd.model.services.catalog import instances_of, possibly_running, serving_providers, undrained
 from gossipd.render.environment import Record
 from gossipd.render.managed_file import replace_state_file
 
@@ -68,11 +63,14 @@ def select_members(arguments: Arguments, path: str, text: str) -> Selection:
     instances = {}
     why_empty = ""
     if service:
-        is_all = arguments.flag("failed")
-        instances = all_instances(service, everyone) if is_all else used_instances(service, selected, chosen)
+        if arguments.flag("failed"):
+            instances = {instance.member: instance for instance in list_instances(everyone, [service])}
+        else:
+            instances = used_instances(service, selected, chosen)
         chosen = [member for member in chosen if member.name in instances]
-        if not providers_of(service, everyone):
-            why_empty = describe_unknown(service, everyone)
+        known = {name for member in everyone for name in services_in(member.tags)}
+        if service not in known:
+            why_empty = f"no member has the service {service!r}{suggest_service([service], known)}"
         elif not selected:
             why_empty = f"no member with the service {service!r} matches --tag"
         elif not chosen:
@@ -90,13 +88,25 @@ def select_members(arguments: Arguments, path: str, text: str) -> Selection:
     return Selection(records, misnamed, failures, everyone, why_empty)
 
 
+def providers_of(service: str, members: list[Member]) -> list[Member]:
+    """Return the members that announce `service`, whatever their status."""
+    return [member for member in members if service in services_in(member.tags)]
+
+
+def used_instances(service: str, providers: list[Member], serving: list[Member]) -> dict[str, ServiceInstance]:
+    """Return the instances that are used, by member. `serving` has the `providers` that the panic threshold keeps."""
+    instances = instances_of([(member, services_in(member.tags)[service]) for member in providers], serving)
+    return {instance.member.name: ServiceInstance(instance) for instance in instances if instance.used}
+
+
 def choose_members(
     service: str, selected: list[Member], everyone: list[Member], text: str, before: dict[str, Failure], now: float
 ) -> tuple[list[Member], dict[str, Failure]]:
     """Apply `serving_members` to a file that has `text`. `service` is "" if the file is not for a service."""
     in_file = members_in_text(text, [member for member in selected if member.status in GONE])
     if service:
-        return serving_providers(undrained_providers(service, selected), everyone, before, now, in_file)
+        counted = undrained((member, services_in(member.tags)[service]) for member in selected)
+        return serving_providers(counted, everyone, before, now, in_file)
     return serving_members(selected, everyone, before, now, in_file)
 
 

@@ -17,9 +17,9 @@ from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource
 from gossipd.daemon.settings import check
 from gossipd.daemon.settings.check import once_warnings
-from gossipd.daemon.settings.check_templates import validate_templates
 from gossipd.daemon.system import sandbox
 from gossipd.errors import ConfigError
+from tests.unit.render.support import validate_templates
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 WINDOWS = "cannot be executed: save it with Unix line endings and without a byte order mark"
