@@ -9,7 +9,6 @@ import tomllib
 import pytest
 
 from gossipd.daemon.settings.check_templates import FILES_MAX
-from gossipd.render.jinja_install import jinja2_install_command
 from gossipd.render.shell_script import NESTING_MAX, render_commands
 from tests.support.paths import ROOT
 from tests.unit.render.support import validate_templates
@@ -159,24 +158,6 @@ def test_an_included_file_that_the_script_names_may_be_missing_and_an_impossible
     assert findings.skipped == [f"template {tmp_path}/sub/made, because the script seems to create it"]
     (warning,) = findings.warnings  # Its end is Python's message, which differs between versions.
     assert warning.startswith(f"{tmp_path}/t.j2:1: {tmp_path}/a\0: ") and "embedded null" in warning
-
-
-@pytest.mark.parametrize(
-    ("prefix", "has_metadata", "command"),
-    [
-        ("base", False, "apt install python3-jinja2"),
-        ("venv", False, "TMP/venv/bin/pip install jinja2"),
-        ("venv", True, "pipx inject venv jinja2"),
-        ("pipx/venvs/gossipd", False, "pipx inject gossipd jinja2"),
-    ],
-)
-def test_the_command_that_installs_jinja2_suits_this_python(tmp_path, monkeypatch, prefix, has_metadata, command):
-    if has_metadata:
-        (tmp_path / prefix).mkdir()
-        (tmp_path / prefix / "pipx_metadata.json").touch()
-    monkeypatch.setattr(sys, "base_prefix", f"{tmp_path}/base")
-    monkeypatch.setattr(sys, "prefix", f"{tmp_path}/{prefix}")
-    assert jinja2_install_command() == command.replace("TMP", str(tmp_path))
 
 
 @pytest.mark.parametrize(

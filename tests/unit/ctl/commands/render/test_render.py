@@ -648,14 +648,15 @@ def test_a_full_disk_leaves_the_old_content_even_at_a_mount_point(render, tmp_pa
     "prefix, advice",
     [
         ("/usr", "apt install python3-jinja2"),
-        ("/opt/venv", "/opt/venv/bin/pip install jinja2"),
+        ("/opt/venv", "/opt/venv/bin/python -m pip install jinja2"),
         ("/home/ann/.local/pipx/venvs/gossipd", "pipx inject gossipd jinja2"),
     ],
 )
 def test_without_jinja2_the_error_says_how_to_install_it(ctl, monkeypatch, prefix, advice):
     monkeypatch.setitem(sys.modules, "jinja2", None)
     monkeypatch.delitem(sys.modules, "gossipd.ctl.commands.render.command", raising=False)
-    monkeypatch.setattr(sys, "base_prefix", "/usr")
+    monkeypatch.setattr(sys, "executable", f"{prefix}/bin/python")
+    monkeypatch.setattr("gossipd.render.jinja_install.which", lambda name: name == "apt")
     monkeypatch.setattr(sys, "prefix", prefix)
     assert ctl("render", "template", "file") == (1, "", f"gossipctl: render needs Jinja2: {advice}\n")
 
