@@ -12,6 +12,7 @@ it, to narrow it down: to the database servers of one zone, for example.
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from math import lgamma, log
@@ -105,11 +106,10 @@ def _count(members: Sequence[Tags], key: str, value: str) -> int:
 
 def _candidates(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[_Candidate]:
     """Yield the candidates that are worth reporting."""
-    counts: dict[str, dict[str, int]] = {}
+    counts: dict[str, Counter[str]] = defaultdict(Counter)
     for tags in affected:
         for key, value in tags.items():
-            by_value = counts.setdefault(key, {})
-            by_value[value] = by_value.get(value, 0) + 1
+            counts[key][value] += 1
     for key, by_value in counts.items():
         hits = {value: count for value, count in by_value.items() if count >= 2}
         if not hits or is_managed(key):  # gossipd's own tags follow from a trouble rather than explain it.

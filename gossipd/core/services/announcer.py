@@ -24,9 +24,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from math import inf
 from random import Random
-from typing import Protocol
 
 from gossipd.core.effects import Effect
+from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.update_rate import UPDATES_PER_S
 from gossipd.core.services.service_health import ServiceHealth
 from gossipd.model.services.tags import SERVICE_PREFIX, STARTING, announcements, service_value
@@ -37,18 +37,11 @@ RETRY_MAX_S = 4.0  # While a node waits for its turn, it tests at random interva
 REPEAT_AFTER_S = 1.0
 
 
-class Publisher(Protocol):
-    """The part of `LocalNode` that broadcasts the tags."""
-
-    def set_service_states(self, states: Mapping[str, str], now: float, out: list[Effect]) -> None: ...
-    def repeat_tags(self, now: float, out: list[Effect]) -> None: ...
-
-
 class Announcer:
     """Holds the health of each service of this machine, and publishes its changes. It is a state machine."""
 
     def __init__(
-        self, publisher: Publisher, member_count: Callable[[], int], is_busy: Callable[[float], bool], rng: Random
+        self, publisher: LocalNode, member_count: Callable[[], int], is_busy: Callable[[float], bool], rng: Random
     ) -> None:
         """`is_busy(now)` returns True if the cluster has used up its budget of updates."""
         self._publisher = publisher

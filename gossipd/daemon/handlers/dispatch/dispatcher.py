@@ -4,6 +4,7 @@ This is the entry point of the package. ordering.py decides when a queued run ma
 and a launcher (launcher.py) starts the process. `members` handlers do not run once for each event; see reconciler.py.
 The settings of a handler, including its default timeout, are in config/handlers.py. faults.py decides when a handler
 is a fault. Events for handlers with `once` pass through standby.py first. alerter.py runs `trouble` handlers.
+launch/cancel.py describes how a running command is cancelled.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from gossipd.daemon.handlers.dispatch.reconciler import Reconciler
 from gossipd.daemon.handlers.dispatch.standby import Standby
 from gossipd.daemon.handlers.launch.environment import has_safe_name
 from gossipd.daemon.handlers.launch.launcher import Launcher
-from gossipd.daemon.handlers.launch.log_text import abbreviate, describe_run
+from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX, NAMES_LOGGED, abbreviate, describe_run
 from gossipd.daemon.handlers.launch.ordering import Ticket
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult, not_run
 from gossipd.daemon.handlers.launch.results import (
@@ -54,9 +55,6 @@ BODIES_BYTES_MAX = 32 << 20
 STOP_GRACE_S = 2.0
 # After this fraction of a query's time limit, a running script no longer holds back the response of a later handler.
 ORDERED_WAIT_FRACTION = 0.75
-# The warning about unsafe member names shows at most this many names, and this many characters of each.
-UNSAFE_NAMES_LOGGED = 5
-LOGGED_NAME_MAX = 200
 
 DEPARTURES = (MEMBER_FAILED, MEMBER_LEAVE, MEMBER_REAP)
 _BACKLOG_FULL = f"not run: {EVENTS_MAX} queries are waiting for the script already"
@@ -184,12 +182,20 @@ class Dispatcher:
         self._enqueue_all(handlers, event)
 
     def _enqueue_all(self, handlers: list[Handler], event: Event) -> None:
-        """Queue a run of each of these handlers for an event other than a query."""
+        """Queue a run of each of these handlers for an event other than a query.
+
+        A joining node chooses its own name, so only handlers with `unsafe_names` receive one that a shell could run.
+        """
+        safe_event: Event | None = event
         if handlers and isinstance(event, MemberEvent) and not all(map(has_safe_name, event.members)):
-            self._enqueue_with_unsafe_names(event, handlers)
-        else:
-            for handler in handlers:
+            self._warn_of_unsafe_names(event, handlers)
+            safe_members = [member for member in event.members if has_safe_name(member)]
+            safe_event = MemberEvent(event.kind, safe_members) if safe_members else None
+        for handler in handlers:
+            if handler.unsafe_names:
                 self._enqueue(handler, event)
+            elif safe_event:
+                self._enqueue(handler, safe_event)
 
     def _enqueue(self, handler: Handler, event: Event) -> None:
         """Queue one run for an event other than a query, unless the script's backlog is full."""
@@ -231,18 +237,8 @@ class Dispatcher:
             )
         return False
 
-    def _enqueue_with_unsafe_names(self, event: MemberEvent, handlers: list[Handler]) -> None:
-        """Queue the runs for an event that contains member names that a shell could execute, and log a warning.
-
-        A joining node chooses its own name, so only handlers with `unsafe_names` receive such members.
-        """
-        safe_event = MemberEvent(event.kind, [member for member in event.members if has_safe_name(member)])
+    def _warn_of_unsafe_names(self, event: MemberEvent, handlers: list[Handler]) -> None:
         unsafe_names = [member.name for member in event.members if not has_safe_name(member)]
-        for handler in handlers:
-            if handler.unsafe_names:
-                self._enqueue(handler, event)
-            elif safe_event.members:
-                self._enqueue(handler, safe_event)
         suppressed = self._unsafe_name_warnings.admit(unsafe_names[0], self._engine.clock())
         if suppressed is not None:
             permissive = [handler for handler in handlers if handler.unsafe_names]
@@ -250,7 +246,7 @@ class Dispatcher:
                 "member names unsafe in scripts event=%s members=%d names=%s handlers_run=%d handlers_skipped=%d%s",
                 event.kind,
                 len(unsafe_names),
-                ascii([name[:LOGGED_NAME_MAX] for name in unsafe_names[:UNSAFE_NAMES_LOGGED]]),
+                ascii([name[:LOGGED_NAME_MAX] for name in unsafe_names[:NAMES_LOGGED]]),
                 len(permissive),
                 len(handlers) - len(permissive),
                 suppressed_suffix(suppressed),

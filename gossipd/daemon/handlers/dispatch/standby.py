@@ -13,12 +13,10 @@ from gossipd.core.event_filters import kind_and_name
 from gossipd.core.events import MemberEvent
 from gossipd.core.once import DecidedEvent, Once, OnceDecision, SharedEvent
 from gossipd.daemon.engine import Engine
+from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX, NAMES_LOGGED
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.tasks import Tasks
-
-NAMES_LOGGED = 5  # A log line has at most this many members of an event.
-LOGGED_NAME_MAX = 200  # It has at most this many characters of each name.
 
 _LOG_LINES = {
     OnceDecision.TAKE_OVER: (logging.INFO, "once handler taken over from a member that may not have run it"),

@@ -12,6 +12,8 @@ SCRIPT_CHARACTERS_MAX = 80
 SCRIPT_TAIL_CHARACTERS = 25
 # The daemon logs at most this many bytes from the end of a script's output.
 OUTPUT_TAIL_BYTES = 1000
+NAMES_LOGGED = 5  # A log line has at most this many members of an event.
+LOGGED_NAME_MAX = 200  # It has at most this many characters of each name.
 _ELLIPSIS = " ... "
 
 

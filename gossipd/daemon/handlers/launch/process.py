@@ -118,6 +118,7 @@ class ScriptProcess:
         script: str,
         environment: Mapping[bytes, bytes],
         stdin: bytes,
+        *,
         errors: int | None = None,
         user: User | None = None,
         kept_bytes: int = OUTPUT_BYTES_MAX,

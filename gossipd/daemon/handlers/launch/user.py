@@ -34,10 +34,7 @@ class User:
 
     def may_read(self, file: os.stat_result) -> bool:
         """Return True if this user is root or owns the file, or if the file's mode lets the user read it."""
-        if self.uid in (file.st_uid, ROOT_UID):
-            return True
-        in_group = file.st_gid in os.getgrouplist(self.name, self._gid)
-        return bool(file.st_mode & (stat.S_IRGRP if in_group else stat.S_IROTH))
+        return self.uid == file.st_uid or self.mode_allows(file, os.R_OK)
 
     def mode_allows(self, file: os.stat_result, access: int) -> bool:
         """Return True if the file's mode grants this user `access`, which is os.R_OK or os.X_OK."""

@@ -39,6 +39,7 @@ from gossipd.daemon.handlers.signatures.claim import CannotVerify
 from gossipd.daemon.settings.validation import resolve_permissions, validate
 from gossipd.daemon.state.files import replace_file
 from gossipd.errors import ConfigError
+from gossipd.files.writer import PRIVATE_MODE
 
 _NODE_NAME = "node_name"  # Each stored handler with `signers` has the value of `node.name` under this key.
 _NEWER_DEFAULTS = {"signers": "", "after_s": AFTER_S, "remind_s": 0.0, "needs": ()}
@@ -74,7 +75,7 @@ class AcceptedHandlers:
                 self._node_name = configured_node_name(self._paths)
         text = json.dumps([self._record_of(handler) for handler in self._handlers], ensure_ascii=False)
         try:
-            replace_file(self._record_path, text.encode(), 0o600, keep_mode=False)
+            replace_file(self._record_path, text.encode(), PRIVATE_MODE, keep_mode=False)
         except OSError as error:
             log.warning(
                 "cannot write %s: %s; if a settings file becomes invalid, its handlers will stop running",

@@ -24,7 +24,7 @@ from gossipd.core.event_filters import CHECK, QUERY
 from gossipd.core.guard import Guard
 from gossipd.daemon.access import peer_credentials
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
-from gossipd.daemon.handlers.launch.log_text import abbreviate
+from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX, abbreviate
 from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, RunOrder
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, STOP_SIGNAL_SKEW_S, ProcessResult, not_run
 from gossipd.daemon.handlers.launch.results import KeptResults, result_for_error
@@ -68,7 +68,6 @@ REQUEST_TIMEOUT_S = 10.0  # A request must arrive within this time, because no o
 REPLY_TIMEOUT_S = 10.0  # A reply that cannot be sent within this time is dropped.
 ACCEPT_PAUSE_S = 0.1  # Accepting pauses this long at REQUESTS_MAX, or after an error such as "too many open files".
 OUTPUT_LINES_MAX = 100  # This many lines from the end of a script's output are logged.
-EVENT_NAME_MAX = 200  # This many characters of an event's kind and name are logged.
 EXIT_USAGE = 2  # The program exits with this status if it was not started as its unit starts it.
 
 log = logging.getLogger("gossipd.handlers")
@@ -318,7 +317,7 @@ class HandlerService:
         claim = request.claim._replace(node=self._handlers.node_name(), handlers=self._handlers.signed())
         if claim.node != request.claim.node:
             raise CannotVerify(
-                f"gossipd runs as {request.claim.node[:EVENT_NAME_MAX]!r}, but the settings files or the host name "
+                f"gossipd runs as {request.claim.node[:LOGGED_NAME_MAX]!r}, but the settings files or the host name "
                 f"say {claim.node!r}; set node.name there, or restart gossipd"
             )
         return claim
@@ -348,7 +347,7 @@ async def _send_reply(stream: trio.SocketStream, reply: bytes) -> None:
 def describe_request(request: Request) -> str:
     """Return the fields that identify a run in the service's log, such as `script='x.sh' event=user:deploy`."""
     event = ":".join(part for part in request.event if part)
-    return f"script={abbreviate(request.script)!r} event={event[:EVENT_NAME_MAX]}"
+    return f"script={abbreviate(request.script)!r} event={event[:LOGGED_NAME_MAX]}"
 
 
 def last_lines(result: ProcessResult) -> list[str]:
