@@ -5,9 +5,13 @@ from __future__ import annotations
 import subprocess
 import sys
 from importlib import import_module
+from types import SimpleNamespace
 
 import pytest
 
+from gossipd.ctl.cli.arguments import parse
+from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.resume import StoppedRun
 from tests.project.test_layers import MODULES, imports_in_functions
 from tests.support.paths import ROOT
 
@@ -63,3 +67,13 @@ def test_whatever_a_query_may_import_later_is_loaded_before_it_is_sent(entry, vi
 )
 def test_the_gossipctl_of_c2ecb1ac_finds_what_it_imports_after_it_has_upgraded_itself(module, names):
     assert set(names.split()) <= set(dir(import_module(module)))
+
+
+def test_a_stopped_run_is_explained_with_only_what_the_summary_of_c2ecb1ac_has(capsys, monkeypatch):
+    monkeypatch.setattr("syslog.syslog", lambda priority, text: None)
+    empty = "acked answered done no_result no_handler unsupported unknown no_ack not_alive not_asked missed not_back"
+    summary = SimpleNamespace(**{name: [] for name in empty.split()}, failed=["web1"], is_wait_over=False)
+    summary.unsuccessful = lambda require_handler: ["web1"]
+    arguments = parse(["query", "--batch=1", "deploy"])
+    StoppedRun(arguments, QueryOptions(arguments), summary).report(None, {"web1"})
+    assert "To resume: gossipctl query --batch 1 --node=web1 -- deploy" in capsys.readouterr().err

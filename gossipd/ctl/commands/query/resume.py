@@ -59,6 +59,7 @@ class StoppedRun:
         self._options = options
         self._summary = summary
         self._wait_s = options.plan.wait_s
+        self._needs_force: bool = getattr(summary, "needs_force", False)  # the summary of c2ecb1ac lacks it
 
     def report(self, payload: bytes | None, member_names: set[str], typed_order: Sequence[str] = ()) -> None:
         """Print the reason and the command that resumes the run, unless the run is complete.
@@ -76,7 +77,7 @@ class StoppedRun:
         if remaining:
             self._log(remaining, payload, member_names)
             self._warn_before_resuming(set(remaining), payload)
-            if summary.needs_force:
+            if self._needs_force:
                 warn_verbatim(STANDBY_NOTE, self._command(remaining, payload, member_names, "--force"))
             command = self._command(remaining, payload, member_names)
             warn_verbatim(f"stopped: {self._reason()}. To resume:", command)
@@ -147,7 +148,7 @@ class StoppedRun:
             )
         not_back = [member.node for member in summary.not_back]
         if left_out := [name for name in not_back if name not in remaining]:
-            exception = ", except for a standby" if summary.needs_force else ""
+            exception = ", except for a standby" if self._needs_force else ""
             warn(
                 "note: the command below does not repeat or verify the batches that are done; "
                 f"resume only when {clause(left_out, 'is', 'are')} back{exception}"
