@@ -28,34 +28,23 @@ RESTART_WAIT_S = 10.0  # how long to wait for a daemon that restarts during the 
 PINGED_MAX = 3  # so many members are pinged to show that this node's packets arrive; their names must fit into a query
 
 
-@dataclass(frozen=True, slots=True)
-class ChangingTags:
-    """The names are valid, and the change is being sent. From now on, it may be in effect."""
+class DrainObserver:
+    """Is called at each stage of `drain` or `undrain`. A subclass overrides what it wants to show."""
 
+    def on_changing_tags(self) -> None:
+        """The names are valid, and the change is being sent. From now on, it may be in effect."""
 
-@dataclass(frozen=True, slots=True)
-class WaitingForClients:
-    """The drain is in effect, and clients get time to follow."""
+    def on_drained(self, fallbacks: dict[str, list[str]], daemon: DaemonState) -> None:
+        """The drain is in effect, and clients get time to follow.
 
-    # For each drained service that is up nowhere else, the members whose broken instances clients fall back to.
-    fallbacks: dict[str, list[str]]
-    is_gossipd: bool
-    survives_restart: bool  # False also for Serf's agent, which does not report this
+        For each drained service that is up nowhere else, `fallbacks` has the members whose broken instances they use.
+        """
 
+    def on_services_down(self, down: list[str]) -> None:
+        """The drain has ended, but these services are still down."""
 
-@dataclass(frozen=True, slots=True)
-class WaitingForServices:
-    """The drain has ended, but these services are still down."""
-
-    down: list[str]
-
-
-@dataclass(frozen=True, slots=True)
-class VerifyingDelivery:
-    """The change is in effect, and the node makes sure that it reaches other members."""
-
-
-Stage = ChangingTags | WaitingForClients | WaitingForServices | VerifyingDelivery
+    def on_verifying(self) -> None:
+        """The change is in effect, and the node makes sure that it reaches other members."""
 
 
 class DoubtCause(Enum):
@@ -100,12 +89,7 @@ class DaemonStopped(GossipdError):
     """The tags were changed, but the daemon has stopped since, so the result cannot be verified."""
 
 
-def drain(
-    connect: Callable[[], Client],
-    names: Collection[str],
-    wait_s: float,
-    on_progress: Callable[[Stage], None] = lambda stage: None,
-) -> DrainResult:
+def drain(connect: Callable[[], Client], names: Collection[str], wait_s: float, observer: DrainObserver) -> DrainResult:
     """Drain the named services, or else the whole machine, and give clients `wait_s` seconds to follow.
 
     Raises UnknownServices, TagsFull, NotDrained, DaemonStopped or ClientError.
@@ -113,12 +97,12 @@ def drain(
     with connect() as client:
         daemon = DaemonState(client.stats())
         changes = tags_to_set(daemon.tags, names)
-        on_progress(ChangingTags())
+        observer.on_changing_tags()
         is_sent = _change_tags(client, changes, [])
         fallbacks = _fallbacks(names or services_in(daemon.tags), daemon.name, client.members())
-    on_progress(WaitingForClients(fallbacks, daemon.is_gossipd, daemon.keeps_tags))
+    observer.on_drained(fallbacks, daemon)
     sleep(wait_s)
-    on_progress(VerifyingDelivery())
+    observer.on_verifying()
     client, daemon = _connect_again(connect)
     with client:
         verify_drained(daemon.tags, names)
@@ -126,10 +110,7 @@ def drain(
 
 
 def undrain(
-    connect: Callable[[], Client],
-    names: Collection[str],
-    wait_s: float,
-    on_progress: Callable[[Stage], None] = lambda stage: None,
+    connect: Callable[[], Client], names: Collection[str], wait_s: float, observer: DrainObserver
 ) -> DrainResult:
     """End the named drains, or else all, and wait up to `wait_s` seconds until none of those services is down.
 
@@ -140,16 +121,16 @@ def undrain(
     with connect() as client:
         tags = DaemonState(client.stats()).tags
         deleted = tags_to_delete(tags, names)
-        on_progress(ChangingTags())
+        observer.on_changing_tags()
         is_sent = _change_tags(client, {}, deleted)
         verify_undrained(DaemonState(client.stats()).tags, names)
     drained = [name for name, service in services_in(tags).items() if service.state is ServiceState.DRAINED]
     awaited = names or (drained if deleted else list(services_in(tags)))
     deadline = monotonic() + wait_s
     while (time_left_s := deadline - monotonic()) > 0 and (down := _services_down(connect, awaited)):
-        on_progress(WaitingForServices(down))
+        observer.on_services_down(down)
         sleep(min(POLL_INTERVAL_S, time_left_s))
-    on_progress(VerifyingDelivery())
+    observer.on_verifying()
     obsolete = [name for name in obsolete_drains(tags) if name in names or not names]
     client, daemon = _connect_again(connect)
     with client:
@@ -172,7 +153,7 @@ def _change_tags(client: Client, changes: dict[str, str], deleted: list[str]) ->
 
 
 def _fallbacks(names: Collection[str], node: str, members: list[Member]) -> dict[str, list[str]]:
-    """Return `WaitingForClients.fallbacks` for the named services of `node`."""
+    """Return the `fallbacks` of `DrainObserver.on_drained` for the named services of `node`."""
     others = [instance for instance in list_instances(members, names) if instance.member != node]
     up = {instance.name for instance in others if instance.state == ServiceState.UP}
     return {

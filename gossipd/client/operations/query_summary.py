@@ -73,15 +73,18 @@ class QuerySummary:
         required = targets.named.union(targets.expected_back if is_rolling else ())
         self.missed = [name for name in self.not_alive if name in required]
 
+    @property
+    def unsure(self) -> list[str]:
+        """The queried members that have not said whether they run the script."""
+        return self.unknown + (self.no_ack or [])
+
     def unsuccessful(self, require_handler: bool) -> list[str]:
         """Return the sorted names of the queried members that are not known to have succeeded.
 
         A member without a handler is included only if `require_handler` is set.
         """
         without_handler = self.no_handler if require_handler else []
-        return sorted(
-            [*self.failed, *self.no_result, *self.unsupported, *self.unknown, *(self.no_ack or ()), *without_handler]
-        )
+        return sorted([*self.failed, *self.no_result, *self.unsupported, *self.unsure, *without_handler])
 
     def has_live_members(self) -> bool:
         """Return True if any list other than `not_alive` has a member."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from time import monotonic, sleep
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Query, TimedOut
@@ -35,9 +36,8 @@ def run_in_batches(sender: QuerySender, targets: Targets, plan: Plan, observer: 
 
 def preview_batches(sender: QuerySender, targets: Targets, plan: Plan, observer: Observer) -> list[list[str]]:
     """Return the batches of a run that would start now, which must have live targets. Raises ClientError."""
-    readiness = (
-        None if plan.wait_s is None else Readiness(RollingConnection(sender, observer), targets.alive, plan, observer)
-    )
+    connection = RollingConnection(sender, observer)
+    readiness = None if plan.wait_s is None else Readiness(connection, targets.alive, plan, observer)
     return choose_batches(sender.client, targets, plan, readiness, observer)
 
 
@@ -156,10 +156,8 @@ class _RollingRun:
         with self._observer.during_pause(pause_s):
             while (left_s := end - monotonic()) > 0:
                 sleep(min(left_s, PAUSE_POLL_INTERVAL_S))
-                try:
+                with suppress(ClientError):  # the daemon is not needed until the pause is over
                     self._connection.client(within_s=PAUSE_POLL_INTERVAL_S)
-                except ClientError:
-                    pass  # the daemon is not needed until the pause is over
 
     def _unverified_members(self, unready: list[Unready]) -> list[Unready]:
         """Return the members that have run the script without having settled, and about which nothing else is known."""

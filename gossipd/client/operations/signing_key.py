@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+from glob import glob
 from time import time
 from typing import NamedTuple
 
@@ -256,28 +257,23 @@ def _default_certificate_file(agent: Agent) -> str:
 
 def _default_key_files() -> list[str]:
     """Return the paths of the private keys named id_* in ~/.ssh, beginning with the usual ones."""
-    others = [name for name in _key_directory_names() if name.startswith("id_") and not name.endswith(".pub")]
-    return _key_directory_files([*USUAL_KEY_FILES, *others])
+    paths = (path for pattern in (*USUAL_KEY_FILES, "id_*") for path in _key_directory_files(pattern))
+    return [path for path in paths if not path.endswith(".pub")]
 
 
 def _certificate_files() -> list[str]:
-    return _key_directory_files([name for name in _key_directory_names() if name.endswith(CERTIFICATE_FILE_SUFFIX)])
+    return _key_directory_files(f"*{CERTIFICATE_FILE_SUFFIX}")
 
 
 def _certificate_beside(path: str) -> str:
     return path.removesuffix(".pub") + CERTIFICATE_FILE_SUFFIX
 
 
-def _key_directory_names() -> list[str]:
-    try:
-        return sorted(os.listdir(os.path.expanduser(KEY_DIRECTORY)))
-    except OSError:
-        return []
-
-
-def _key_directory_files(names: list[str]) -> list[str]:
-    paths = (os.path.join(os.path.expanduser(KEY_DIRECTORY), name) for name in names)
-    return list(filter(os.path.isfile, paths))
+def _key_directory_files(pattern: str) -> list[str]:
+    """Return the sorted paths of the files in ~/.ssh whose names match a wildcard pattern."""
+    directory = os.path.expanduser(KEY_DIRECTORY)
+    paths = (os.path.join(directory, name) for name in glob(pattern, root_dir=directory, include_hidden=True))
+    return sorted(filter(os.path.isfile, paths))
 
 
 def _public_key_of(private_path: str) -> bytes:

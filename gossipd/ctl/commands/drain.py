@@ -5,24 +5,20 @@ They cannot see whether a balancer has followed, so they never say that traffic 
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from shlex import join
 
 from gossipd.base.text import printable
 from gossipd.client.blocking import ConnectionLost, ServiceInstance, TimedOut
+from gossipd.client.daemon_state import DaemonState
 from gossipd.client.drains import NotDrained, StillDrained, UnknownServices
 from gossipd.client.operations.drain import (
-    ChangingTags,
     DaemonStopped,
     Doubt,
     DoubtCause,
+    DrainObserver,
     DrainResult,
-    Stage,
     TagsFull,
-    VerifyingDelivery,
-    WaitingForClients,
-    WaitingForServices,
     drain,
     undrain,
 )
@@ -79,12 +75,7 @@ def run(arguments: Arguments) -> int:
 def _drain(arguments: Arguments, names: list[str]) -> int:
     """Drain the named services or the whole machine, wait for clients to follow, and return the exit status."""
     wait_s = arguments.seconds("wait", DRAIN_WAIT_S, minimum=0.0)
-
-    def warn_of_interruption(is_changed: bool) -> None:
-        state = "stays" if is_changed else "may be"
-        warn(f"interrupted; the drain {state} in effect. To end it, run:", join(["gossipctl", "undrain", *names]))
-
-    result = _follow(partial(drain, partial(connect, arguments), names, wait_s), wait_s, warn_of_interruption)
+    result = _run_operation(arguments, names, wait_s)
     drained = ", ".join(instance.name for instance in result.instances)
     waited = f"; clients have had {wait_s:g} s to follow" if wait_s and not result.doubt else ""
     _show(result, [f"drained on {result.node}: {drained}{waited}"], arguments)
@@ -101,12 +92,7 @@ def _drain(arguments: Arguments, names: list[str]) -> int:
 def _undrain(arguments: Arguments, names: list[str]) -> int:
     """End the named drains or all, wait until those services are up, and return the exit status."""
     wait_s = arguments.seconds("wait", UNDRAIN_WAIT_S, minimum=0.0)
-
-    def warn_of_interruption(is_changed: bool) -> None:
-        state = "has ended, and the services get traffic when they are up" if is_changed else "may have ended"
-        warn(f"interrupted; the drain {state}. To see their state, run:", "gossipctl services")
-
-    result = _follow(partial(undrain, partial(connect, arguments), names, wait_s), wait_s, warn_of_interruption)
+    result = _run_operation(arguments, names, wait_s)
     lines = [f"removed the drain of {name}, which is not a service of this node" for name in result.obsolete]
     lines += [f"{instance.name} is {_describe_state(instance)} on {result.node}" for instance in result.instances]
     _show(result, lines or ["undrained; this node has no services"], arguments)
@@ -117,55 +103,51 @@ def _undrain(arguments: Arguments, names: list[str]) -> int:
     return Exit.PARTIAL if late or result.doubt else Exit.OK
 
 
-def _follow(
-    operation: Callable[[Callable[[Stage], None]], DrainResult],
-    wait_s: float,
-    warn_of_interruption: Callable[[bool], None],
-) -> DrainResult:
-    """Run `operation`, and show its progress and its warnings.
-
-    If it is interrupted after it has sent the change, `warn_of_interruption` is told whether the change is certain.
-    """
-    stage: Stage | None = None
-
-    def on_progress(new_stage: Stage) -> None:
-        nonlocal stage
-        stage = new_stage
-        if isinstance(stage, WaitingForClients):
-            with Progress(None):
-                _warn_of_consequences(stage)
-
+def _run_operation(arguments: Arguments, names: list[str], wait_s: float) -> DrainResult:
+    """Run `drain` or `undrain` and show its progress. After an interruption, say whether the change is in effect."""
+    operation = drain if arguments.name == "drain" else undrain
+    stages = _Stages(wait_s)
     try:
-        with Progress(lambda: _describe_stage(stage, wait_s)):
-            return operation(on_progress)
+        with Progress(lambda: stages.after_change or "updating the cluster"):
+            return operation(partial(connect, arguments), names, wait_s, stages)
     except (KeyboardInterrupt, ConnectionLost, TimedOut):
-        if stage is not None:
-            warn_of_interruption(not isinstance(stage, ChangingTags))
+        is_changed = bool(stages.after_change)
+        if stages.is_sent and operation is drain:
+            state = "stays" if is_changed else "may be"
+            warn(f"interrupted; the drain {state} in effect. To end it, run:", join(["gossipctl", "undrain", *names]))
+        elif stages.is_sent:
+            state = "has ended, and the services get traffic when they are up" if is_changed else "may have ended"
+            warn(f"interrupted; the drain {state}. To see their state, run:", "gossipctl services")
         raise
 
 
-def _describe_stage(stage: Stage | None, wait_s: float) -> str:
-    match stage:
-        case None | ChangingTags():
-            return "updating the cluster"
-        case WaitingForClients():
-            return f"waiting {wait_s:g} s for clients to follow"
-        case WaitingForServices(down):
-            return f"waiting for {names_in_sentence(down, PROGRESS_NAMES_WIDTH)} to be up"
-        case VerifyingDelivery():
-            return "verifying that other members respond"
+class _Stages(DrainObserver):
+    def __init__(self, wait_s: float) -> None:
+        self._wait_s = wait_s
+        self.is_sent = False
+        self.after_change = ""  # the progress message, once the change is certain
 
+    def on_changing_tags(self) -> None:
+        self.is_sent = True
 
-def _warn_of_consequences(drained: WaitingForClients) -> None:
-    """Warn about each drained service that is up nowhere else, and if the drain would not survive a restart."""
-    for service, members in drained.fallbacks.items():
-        fallback = f"fall back to instances that do not work, on {names_in_sentence(members)}"
-        result = fallback if members else "get no address for it"
-        warn(f"warning: no other instance of {service} is up, so clients {result}")
-    if not drained.is_gossipd:
-        warn("warning: the drain ends when Serf's agent restarts, unless it has a tags_file")
-    elif not drained.survives_restart:
-        warn("warning: the drain ends when gossipd restarts, because it has no state directory")
+    def on_drained(self, fallbacks: dict[str, list[str]], daemon: DaemonState) -> None:
+        """Warn about each drained service that is up nowhere else, and if the drain would not survive a restart."""
+        self.after_change = f"waiting {self._wait_s:g} s for clients to follow"
+        with Progress(None):
+            for service, members in fallbacks.items():
+                fallback = f"fall back to instances that do not work, on {names_in_sentence(members)}"
+                result = fallback if members else "get no address for it"
+                warn(f"warning: no other instance of {service} is up, so clients {result}")
+            if not daemon.is_gossipd:
+                warn("warning: the drain ends when Serf's agent restarts, unless it has a tags_file")
+            elif not daemon.keeps_tags:
+                warn("warning: the drain ends when gossipd restarts, because it has no state directory")
+
+    def on_services_down(self, down: list[str]) -> None:
+        self.after_change = f"waiting for {names_in_sentence(down, PROGRESS_NAMES_WIDTH)} to be up"
+
+    def on_verifying(self) -> None:
+        self.after_change = "verifying that other members respond"
 
 
 def _advise_on(error: UnknownServices, arguments: Arguments) -> str:

@@ -33,7 +33,7 @@ def _explain_cancel(summary: QuerySummary) -> int:
     """Say where a cancel has ended nothing, and return its exit status. Such a member sends no output."""
     if isinstance(summary.interruption, Exception):
         warn(str(summary.interruption))
-    if doubtful := summary.failed + summary.no_result + summary.unknown + (summary.no_ack or []) + summary.missed:
+    if doubtful := summary.failed + summary.no_result + summary.unsure + summary.missed:
         warn(f"not cancelled: the command may still be running on {names_in_sentence(doubtful)}")
         return Exit.INTERRUPTED if isinstance(summary.interruption, KeyboardInterrupt) else Exit.PARTIAL
     if summary.not_alive:

@@ -102,15 +102,14 @@ class PlainQuery:
     def _explain_missing_results(self, targets: Targets, summary: QuerySummary) -> None:
         """Say where the script is still running, because Ctrl-C and --timeout look as if they had cancelled it."""
         clauses = []
-        unsure = summary.unknown + (summary.no_ack or [])
         if summary.no_result:
             clauses.append(f"is still running on {names_in_sentence(summary.no_result)}")
-        if (summary.interruption or self._options.is_signed) and unsure:
-            clauses.append(f"may still be running on {names_in_sentence(unsure)}")
+        if (summary.interruption or self._options.is_signed) and summary.unsure:
+            clauses.append(f"may still be running on {names_in_sentence(summary.unsure)}")
         if clauses and (summary.interruption or self._sender.has_timed_out):
             what = "command" if self._options.is_exec else "script"
             warn(f"not cancelled: gossipctl has only stopped waiting, and the {what} {', and '.join(clauses)}")
-            self._offer_cancel(targets, summary.no_result + unsure)
+            self._offer_cancel(targets, summary.no_result + summary.unsure)
         elif self._options.is_signed and summary.unknown:
             names = names_in_sentence(summary.unknown)
             warn(f"{names} reported no result, so the script may or may not have run there")

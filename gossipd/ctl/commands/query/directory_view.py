@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from errno import ELOOP
 
 from gossipd.base.text import printable, to_bytes
@@ -128,7 +129,5 @@ def file_name(member: str) -> str:
 
 
 def _remove(path: str) -> None:
-    try:
+    with suppress(OSError):  # it does not exist, or the error that led here is reported instead
         remove_file(path)
-    except OSError:
-        pass  # it does not exist, or the error that led here is reported instead

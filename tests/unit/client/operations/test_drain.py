@@ -3,23 +3,19 @@
 from __future__ import annotations
 
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Unreachable
 from gossipd.client.drains import NotDrained, StillDrained, UnknownServices
+from gossipd.client.operations import drain as operations
 from gossipd.client.operations.drain import (
-    ChangingTags,
     DaemonStopped,
     Doubt,
     DoubtCause,
     TagsFull,
-    VerifyingDelivery,
-    WaitingForClients,
-    WaitingForServices,
     _fallbacks,
-    drain,
-    undrain,
 )
 from gossipd.client.records import Member
 from gossipd.core.commands import QueryAnswer, SetTags, StartQuery
@@ -30,6 +26,22 @@ from tests.unit.client.operations.drained_node import SERVICES, Clock, add_peer,
 from tests.unit.ctl.daemon import keep_tags
 from tests.unit.daemon.rpc.fakes import a_member
 
+
+def observed(operation, connect, names, wait_s, on_stage=lambda stage: None):
+    """Run an operation, and pass a value for each call of its observer to `on_stage`."""
+    observer = SimpleNamespace(
+        on_changing_tags=lambda: on_stage("changing"),
+        on_drained=lambda fallbacks, daemon: on_stage(
+            SimpleNamespace(fallbacks=fallbacks, is_gossipd=daemon.is_gossipd, survives_restart=daemon.keeps_tags)
+        ),
+        on_services_down=on_stage,
+        on_verifying=lambda: on_stage("verifying"),
+    )
+    return operation(connect, names, wait_s, observer)
+
+
+drain = partial(observed, operations.drain)
+undrain = partial(observed, operations.undrain)
 both = pytest.mark.parametrize("operation", [drain, undrain])
 
 
@@ -77,9 +89,9 @@ def test_a_drain_sets_a_tag_and_waits(connect, tags, clock):
     assert tags == SERVICES | {"drain:web": "yes"}
     assert (result.node, states(result), result.doubt, result.is_alone) == ("alpha", {"web": "drained"}, None, False)
     assert stages == [
-        (ChangingTags(), False, 0.0),
-        (WaitingForClients({}, is_gossipd=True, survives_restart=True), True, 0.0),
-        (VerifyingDelivery(), True, 5.0),
+        ("changing", False, 0.0),
+        (SimpleNamespace(fallbacks={}, is_gossipd=True, survives_restart=True), True, 0.0),
+        ("verifying", True, 5.0),
     ]
 
 
@@ -134,7 +146,7 @@ def test_a_drain_reports_that_it_would_not_survive_a_restart(connect, backend, t
     backend.numbers.clear()
     stages = []
     drain(connect, [], 0.0, stages.append)
-    assert stages[1] == WaitingForClients({}, is_gossipd=True, survives_restart=False)
+    assert stages[1] == SimpleNamespace(fallbacks={}, is_gossipd=True, survives_restart=False)
 
 
 def test_full_tags_have_no_room_for_a_drain(connect, backend, tags):
@@ -281,7 +293,7 @@ def test_undrain_returns_as_soon_as_the_named_service_is_up(connect, backend, ta
     clock.on_sleep = lambda: clock.now > 0.3 and change(backend, {"service:web": "8080"})
     stages = []
     assert states(undrain(connect, ["web"], 60.0, stages.append)) == {"web": "up"}
-    assert stages == [ChangingTags(), *2 * [WaitingForServices(["web"])], VerifyingDelivery()]
+    assert stages == ["changing", *2 * [["web"]], "verifying"]
     assert clock.now == pytest.approx(0.4)
 
 
@@ -291,7 +303,7 @@ def test_undrain_waits_for_the_last_of_its_services(connect, backend, tags, cloc
     clock.on_sleep = lambda: change(backend, recoveries.pop(0))
     stages = []
     undrain(connect, [], 60.0, stages.append)
-    assert stages[1:-1] == [WaitingForServices(["api", "web"]), WaitingForServices(["web"])]
+    assert stages[1:-1] == [["api", "web"], ["web"]]
 
 
 def test_undrain_waits_no_longer_than_it_may(connect, backend, tags, clock):
