@@ -24,7 +24,7 @@ NEVER_AFTERWARDS = (
     "gossipd.ctl.member_names:",
     f"{QUERY}.options:_read_",
     f"{QUERY}.command:run",
-    f"{QUERY}.command:_choose_view",
+    f"{QUERY}.plain:_choose_view",
     f"{QUERY}.selection:",
     f"{QUERY}.nodes:_match",
     "gossipd.client.operations.targets:",

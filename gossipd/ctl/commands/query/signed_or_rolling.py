@@ -1,7 +1,7 @@
 """What signatures and batches add to a query, for `gossipctl query`, `exec` and the like.
 
 A plain query is spared this module, because what it imports is slow. The imports that look unused have the same reason
-as in command.py: an upgrade of the whole system may remove this version of Python too.
+as in plain.py: an upgrade of the whole system may remove this version of Python too.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from gossipd.client.operations.rolling import preview_batches, run_in_batches
 from gossipd.client.operations.signing import run_signed
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.client.operations.targets import Targets
-from gossipd.ctl.commands.query.command import PlainQuery
 from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.plain import PlainQuery
 from gossipd.ctl.commands.query.resume import StoppedRun, cancel_command
 from gossipd.ctl.commands.query.signing_advice import list_keys, signing_failure
 from gossipd.ctl.commands.query.step_messages import StepMessages

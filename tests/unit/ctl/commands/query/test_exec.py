@@ -26,7 +26,7 @@ from gossipd.client.operations.signing_errors import (
     SignedQueryTooLarge,
 )
 from gossipd.ctl.commands.completion import candidates
-from gossipd.ctl.commands.query import command, fold_view
+from gossipd.ctl.commands.query import fold_view, plain
 from gossipd.ctl.commands.query.resume import PAYLOAD_SHOWN_BYTES_MAX
 from gossipd.ctl.commands.query.signing_advice import signing_failure
 from gossipd.ctl.commands.query.stray_input import StrayInput
@@ -416,7 +416,7 @@ def test_a_signal_that_arrives_twice_interrupts_once(ctl, cluster, monkeypatch):
             signal.raise_signal(signal.SIGINT)
         signal.raise_signal(signal.SIGTERM)
 
-    monkeypatch.setattr(command, "monotonic", lambda: 5.0)
+    monkeypatch.setattr(plain, "monotonic", lambda: 5.0)
     monkeypatch.setattr(fold_view.FoldView, "finish", send_twice)
     assert ctl("exec", "--", "true")[0] == 0
 

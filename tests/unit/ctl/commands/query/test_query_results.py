@@ -13,7 +13,7 @@ from gossipd.client.operations import query_sender
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.core.commands import QueryAnswer, QueryOutcome, ScriptResult, StartQuery
 from gossipd.ctl.cli.arguments import parse
-from gossipd.ctl.commands.query import command, reporter
+from gossipd.ctl.commands.query import plain, reporter
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.step_messages import StepMessages
 from gossipd.ctl.text.progress import Progress
@@ -197,4 +197,4 @@ def test_a_filter_that_gossipctl_cannot_evaluate_is_a_usage_error_if_the_names_a
 def test_the_exit_status_for_a_summary_in_which_these_fields_are_set(line, fields, code):
     summary = QuerySummary()
     vars(summary).update(dict.fromkeys(fields.split(), ["a"]))
-    assert command._exit_status(QueryOptions(parse(line.split())), summary, "") == code
+    assert plain._exit_status(QueryOptions(parse(line.split())), summary, "") == code
