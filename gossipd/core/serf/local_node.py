@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
-from itertools import count
 from math import ceil
 
 from gossipd.core.commands import ForceLeave, Join, Leave, SetTags
@@ -18,7 +17,7 @@ from gossipd.core.serf.members.roster import ALIVE, Roster
 from gossipd.core.serf.messages import LeaveIntent, encode_leave
 from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.tags import encode_tags, require_room
-from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.core.serf.user_events import JoinEventBuffer
 from gossipd.core.swim.broadcasts import BroadcastDone
 from gossipd.core.swim.memberlist import Memberlist
@@ -71,9 +70,6 @@ class LocalNode:
         self._join_buffer = join_buffer
         self._flush_events = flush_events
         self._tag_changes = ChangeQueue("tags", save_tags)
-        self._wait_numbers = count()
-        self._waits: dict[int, OnSent] = {}  # The broadcasts that commands are waiting for, by number.
-        self._leave_wait: int | None = None  # The number of the leave's latest wait. None before a leave.
         self._leave_command_id = 0
         self.left = False  # True when the leave is complete. `Roster.leaving` is True from its start.
         self.joins_without_replay = 0  # The joins in progress that ignore earlier user events.
@@ -164,28 +160,28 @@ class LocalNode:
             stop = NO_STOP  # A member that has missed the drain must not keep these instances as its last resort.
         message = self._apply_leave_intent(self._memberlist.config.name, now, out, returns=command.returns, stop=stop)
         if has_recipients:
-            self._queues.send(self._clock, message, now, self._wait_during_leave(self._send_leave_message, now))
+            self._queues.send(self._clock, message, now, self._wait_for_broadcast(self._send_leave_message, now))
         else:
             self._send_leave_message(True, now, out)
 
     def skip_leave_broadcast(self, now: float) -> None:
         """Stop waiting for the current broadcast of this node's leave, because no member is left to receive it."""
-        if self._leave_wait is not None:
-            self._mark_sent(self._leave_wait, now)
+        self._mark_sent(self._send_leave_message, now)
+        self._mark_sent(self._linger, now)
 
     def _send_leave_message(self, intent_sent: bool, now: float, out: list[Effect]) -> None:
         """Take the second step of a leave: broadcast the membership layer's leave message."""
         if not intent_sent:
             out.append(Notice(WARNING, "timed out broadcasting the leave intent"))
-        self._memberlist.leave(self._wait_during_leave(self._linger, now), now, out)
+        self._memberlist.leave(self._wait_for_broadcast(self._linger, now), now, out)
 
     def _linger(self, message_sent: bool, now: float, out: list[Effect]) -> None:
         """Take the third step of a leave: keep running while the leave message spreads."""
         if not message_sent:
             out.append(Notice(WARNING, "timed out broadcasting the leave message"))
-        self._timers.set(Timer.LEAVE_COMPLETE, now + self._config.leave_propagate_delay_s)
+        self._timers.set(now + self._config.leave_propagate_delay_s, self._complete_leave)
 
-    def complete_leave(self, now: float, out: list[Effect]) -> None:
+    def _complete_leave(self, now: float, out: list[Effect]) -> None:
         """Finish a leave: deliver the events that are still held, and reply to the command."""
         self._flush_events(out)
         self.left = True
@@ -314,37 +310,15 @@ class LocalNode:
 
     def _wait_for_broadcast(self, on_sent: OnSent, now: float) -> BroadcastDone:
         """Return the callback to queue with a broadcast. `on_sent` runs once: after it, or after the timeout."""
-        return partial(self._mark_sent, self._start_wait(on_sent, now))
+        self._timers.set(now + self._config.broadcast_timeout_s, on_sent, False)
+        return partial(self._mark_sent, on_sent)
 
-    def _wait_during_leave(self, on_sent: OnSent, now: float) -> BroadcastDone:
-        """Return a callback as `_wait_for_broadcast` does, for a wait that `skip_leave_broadcast` can end early."""
-        self._leave_wait = self._start_wait(on_sent, now)
-        return partial(self._mark_sent, self._leave_wait)
-
-    def _start_wait(self, on_sent: OnSent, now: float) -> int:
-        """Register a wait for a broadcast, start its timeout, and return its number."""
-        number = next(self._wait_numbers)
-        self._waits[number] = on_sent
-        self._timers.set(SubjectTimer(Timer.BROADCAST_TIMEOUT, number), now + self._config.broadcast_timeout_s)
-        return number
-
-    def _mark_sent(self, number: int, now: float) -> None:
-        """Schedule the successful end of a wait, unless it has ended already.
+    def _mark_sent(self, on_sent: OnSent, now: float) -> None:
+        """Replace the timeout of a wait with its successful end, if that wait is in progress.
 
         A queue reports the last transmission while it fills a packet, when no effect may be added. The wait therefore
         ends in a timer that is due at once.
         """
-        timeout = SubjectTimer(Timer.BROADCAST_TIMEOUT, number)
-        if timeout in self._timers:
-            self._timers.cancel(timeout)
-            self._timers.set(SubjectTimer(Timer.BROADCAST_SENT, number), now)
-
-    def on_broadcast_sent(self, number: int, now: float, out: list[Effect]) -> None:
-        """End the wait with this number, and tell its callback that the broadcast was sent."""
-        on_sent = self._waits.pop(number)
-        on_sent(True, now, out)
-
-    def on_broadcast_timeout(self, number: int, now: float, out: list[Effect]) -> None:
-        """End the wait with this number, and tell its callback that the broadcast timed out."""
-        on_sent = self._waits.pop(number)
-        on_sent(False, now, out)
+        if self._timers.is_set(on_sent, False):
+            self._timers.cancel(on_sent, False)
+            self._timers.set(now, on_sent, True)

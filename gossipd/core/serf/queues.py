@@ -9,7 +9,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import WARNING, Effect, Notice
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import Clocks, LamportClock
-from gossipd.core.serf.timers import Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.broadcasts import BroadcastDone, BroadcastQueue, retransmit_limit
 from gossipd.core.swim.memberlist import Memberlist
 
@@ -107,8 +107,7 @@ class Queues:
     ) -> None:
         """Add a message to the queue of `clock`, trim that queue to its limit, and start the periodic depth report."""
         queue = self._by_clock[clock]
-        if Timer.QUEUE_REPORT not in self._timers:
-            self._timers.set(Timer.QUEUE_REPORT, now + self._config.queue_check_interval_s)
+        self._timers.set_if_idle(now + self._config.queue_check_interval_s, self.report_depths)
         self._memberlist.queue_user(queue, message, now, source=source, on_done=on_done, delay_s=delay_s)
         if queue is self._event and not self._memberlist.any_other_up():
             queue.set_expiry(message, now + LONE_EVENT_S)
@@ -126,4 +125,4 @@ class Queues:
             if dropped := self._dropped.pop(queue, 0):
                 out.append(Notice(WARNING, f"{name} queue too deep: dropped {dropped} messages"))
         if any(self.draining_order()):
-            self._timers.set(Timer.QUEUE_REPORT, now + config.queue_check_interval_s)
+            self._timers.set(now + config.queue_check_interval_s, self.report_depths)

@@ -15,7 +15,6 @@ from gossipd.core.commands import Leave, QueryAnswer, QueryOutcome, SendEvent, S
 from gossipd.core.effects import Emit, Reply, SendDatagram
 from gossipd.core.events import MEMBER_JOIN, MemberEvent, UserEvent
 from gossipd.core.mdns.discovery import Discovery
-from gossipd.core.serf.timers import Timer
 from gossipd.core.swim import push_pull
 from gossipd.core.swim.gossiper import PUSH_PULL
 from gossipd.core.swim.prober import TICK
@@ -90,8 +89,8 @@ def unset_timers(node: Any) -> list[bool]:
         for timers, key in (
             (node.prober._timers, (TICK, 0)),
             (node.gossiper._timers, PUSH_PULL),
-            (node.serf._timers, Timer.REAP),
-            (node.serf._timers, Timer.RECONNECT),
+            (node.serf._timers, node.serf.roster.reap),
+            (node.serf._timers, node.serf.roster.reconnect),
         )
     ]
 

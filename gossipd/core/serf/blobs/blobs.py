@@ -18,7 +18,7 @@ from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.serf.blobs.references import is_reference, reference_to, referenced_bytes
 from gossipd.core.serf.members.roster import Roster
-from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Err, Message, User
@@ -97,18 +97,18 @@ class Blobs:
         self._drop(reference)
         self._kept[reference] = blob
         self._kept_bytes += len(blob)
-        self._timers.set(SubjectTimer(Timer.BLOB_EXPIRY, reference), now + KEPT_S)
+        self._timers.set(now + KEPT_S, self._expire, reference)
         while self._kept_bytes > KEPT_BYTES_MAX or len(self._kept) > KEPT_MAX:
             self._drop(next(iter(self._kept)))
         return reference
 
-    def expire(self, reference: bytes, now: float, out: list[Effect]) -> None:
+    def _expire(self, reference: bytes, now: float, out: list[Effect]) -> None:
         """Drop a blob that has been kept for KEPT_S."""
         self._drop(reference)
 
     def _drop(self, reference: bytes) -> None:
         self._kept_bytes -= len(self._kept.pop(reference, b""))
-        self._timers.cancel(SubjectTimer(Timer.BLOB_EXPIRY, reference))
+        self._timers.cancel(self._expire, reference)
 
     def reply_to(self, request: User) -> bytes:
         """Return the encoded reply to a request for a blob."""

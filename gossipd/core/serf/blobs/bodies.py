@@ -21,7 +21,7 @@ from gossipd.core.serf.blobs.blobs import Blobs, FetchFailure
 from gossipd.core.serf.messages import QueryMessage, decode_body
 from gossipd.core.serf.queries.responder import Responder
 from gossipd.core.serf.queries.results import ScriptReports
-from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.config import SwimConfig
 from gossipd.errors import WireError
 
@@ -79,9 +79,9 @@ class BodyFetcher:
         begins_at = now + self._rng.uniform(0.0, spread_s)
         self._awaited[event.id] = _Awaited(event, query.body, spread_s, now, begins_at + RETRIES_S)
         self._reports.report(Report(event.token), now, out)
-        self._timers.set(SubjectTimer(Timer.BODY_FETCH, event.id), begins_at)
+        self._timers.set(begins_at, self._fetch, event.id)
 
-    def fetch(self, id: int, now: float, out: list[Effect]) -> None:
+    def _fetch(self, id: int, now: float, out: list[Effect]) -> None:
         """Make one attempt to fetch the body of the query with this local id."""
         awaited = self._awaited[id]
 
@@ -89,7 +89,7 @@ class BodyFetcher:
             if id not in self._awaited:
                 return  # The node has stopped, and has reported that nothing runs.
             if isinstance(result, FetchFailure) and not result.is_final and now < awaited.retries_until:
-                self._timers.set(SubjectTimer(Timer.BODY_FETCH, id), now + self._rng.uniform(*RETRY_PAUSE_S))
+                self._timers.set(now + self._rng.uniform(*RETRY_PAUSE_S), self._fetch, id)
                 return
             del self._awaited[id]
             self._finish(awaited.event, result, now, out)
@@ -100,7 +100,7 @@ class BodyFetcher:
     def stop(self, out: list[Effect]) -> None:
         """Fail all queries whose bodies are missing. Otherwise their senders could not tell that no script has run."""
         for id, awaited in self._awaited.items():
-            self._timers.cancel(SubjectTimer(Timer.BODY_FETCH, id))
+            self._timers.cancel(self._fetch, id)
             self._fail(awaited.event, "the daemon stopped before it had fetched the query", awaited.received_at, out)
         self._awaited.clear()
 

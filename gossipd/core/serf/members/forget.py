@@ -43,7 +43,7 @@ from gossipd.core.serf.members.roster import ALIVE, Roster
 from gossipd.core.serf.messages import PING, LeaveIntent, decode, decode_push_pull, encode_leave
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
 from gossipd.core.serf.queries.sender import Queries
-from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import SUSPECT, Member
 from gossipd.core.wire.codec import NAME_MAX
@@ -189,7 +189,7 @@ class Forgetter:
             raise CommandError("other members are being forgotten: try again when that has ended")
         forgetting = self._prepare(id, command.names, inf, {}, lambda outcome, now, out: out.append(Reply(id, outcome)))
         self._running.add(forgetting)
-        self.send_request(forgetting, now, out)
+        self._send_request(forgetting, now, out)
 
     def forget_one(self, command: Forget, id: int, now: float, out: list[Effect]) -> None:
         """Start the command, whose reply is a `ForgetOutcome`. Raise CommandError if the member is alive or unknown."""
@@ -197,7 +197,7 @@ class Forgetter:
             raise CommandError(unknown_member_error(command.name))
         self._attempt(SingleForget(id, command.name, now), now, out)
 
-    def retry(self, single: SingleForget, now: float, out: list[Effect]) -> None:
+    def _retry(self, single: SingleForget, now: float, out: list[Effect]) -> None:
         """Make another attempt for a member that was still up at some node."""
         try:
             self._attempt(single, now, out)
@@ -216,7 +216,7 @@ class Forgetter:
             forgetting = self._prepare(
                 single.command_id, [single.name], single.started + SINGLE_MAX_S, single.objectors, on_outcome
             )
-            self.send_request(forgetting, now, out)
+            self._send_request(forgetting, now, out)
 
     def _end_attempt(self, single: SingleForget, outcome: ForgetManyOutcome, now: float, out: list[Effect]) -> None:
         if outcome.alive:
@@ -227,7 +227,7 @@ class Forgetter:
     def _retry_later(self, single: SingleForget, now: float, out: list[Effect]) -> None:
         """Give the news of the departure more time to reach all nodes, or fail the command if that time is over."""
         if now < single.started + RETRYING_MAX_S:
-            self._timers.set(SubjectTimer(Timer.FORGET_RETRY, single), now + RETRY_PAUSE_S)
+            self._timers.set(now + RETRY_PAUSE_S, self._retry, single)
         else:
             out.append(Reply(single.command_id, error=still_alive_error(single.name)))
 
@@ -247,12 +247,12 @@ class Forgetter:
 
     # Sending requests
 
-    def send_request(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
+    def _send_request(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
         """Send the next request of a command, and schedule the one after it."""
         block = forgetting.unsent.popleft()
         if forgetting.unsent:
             gap_s = REQUEST_GAP_S + REQUEST_GAP_PER_MEMBER_S * self._memberlist.up_count()
-            self._timers.set(SubjectTimer(Timer.FORGET_REQUEST, forgetting), now + gap_s)
+            self._timers.set(now + gap_s, self._send_request, forgetting)
         on_response = partial(self._on_response, forgetting, unpack_names(block))
         on_end = partial(self._on_request_end, forgetting)
         # After a stall of this process, the deadline may have passed. The nodes still need time to respond.
@@ -261,7 +261,7 @@ class Forgetter:
         try:
             self._queries.send(request, on_response, on_end, now, out, forget=block)
         except CommandError as error:
-            self._timers.cancel(SubjectTimer(Timer.FORGET_REQUEST, forgetting))
+            self._timers.cancel(self._send_request, forgetting)
             self._running.discard(forgetting)
             out.append(Reply(forgetting.command_id, error=error.full))
 
@@ -283,7 +283,7 @@ class Forgetter:
         forgetting.outcome.silent = [node for node in forgetting.silent if node not in forgetting.confirmations]
         for node, count in forgetting.confirmations.items():
             (forgetting.outcome.confirmed if count >= forgetting.requests else forgetting.unread).append(node)
-        self._timers.set(SubjectTimer(Timer.FORGET_END, forgetting), min(now + READING_MAX_S, forgetting.deadline))
+        self._timers.set(min(now + READING_MAX_S, forgetting.deadline), self._finish, forgetting)
         self._read_more(forgetting, now, out)
 
     # Reading member lists
@@ -293,11 +293,11 @@ class Forgetter:
         while forgetting.unread and len(forgetting.reading) < READS_AT_ONCE:
             node = forgetting.unread.popleft()
             forgetting.reading[node] = None
-            self._timers.set(SubjectTimer(Timer.FORGET_READ, ListRead(forgetting, node, 1)), now)
+            self._timers.set(now, self._read_list, ListRead(forgetting, node, 1))
         if not forgetting.reading:
-            self.finish(forgetting, now, out)
+            self._finish(forgetting, now, out)
 
-    def read_list(self, read: ListRead, now: float, out: list[Effect]) -> None:
+    def _read_list(self, read: ListRead, now: float, out: list[Effect]) -> None:
         """Request the member list of a node, unless the node or the time is gone."""
         if read.node not in read.forgetting.reading:
             return
@@ -305,7 +305,7 @@ class Forgetter:
         if member is None or not member.is_up:
             self._end_reading(read, now, out, is_confirmed=False)
         elif self._open_reads >= OPEN_READS_MAX:
-            self._timers.set(SubjectTimer(Timer.FORGET_READ, read), now + READ_PAUSE_S)
+            self._timers.set(now + READ_PAUSE_S, self._read_list, read)
         else:
             self._open_reads += 1
             self._memberlist.push_pulls.read_state(member.address, partial(self._on_list, read), now, out)
@@ -327,7 +327,7 @@ class Forgetter:
             self._send_prunes(forgetting, member, names, max(ltimes.values(), default=0), out)
         if ltimes:
             again = ListRead(forgetting, read.node, read.attempt + 1)
-            self._timers.set(SubjectTimer(Timer.FORGET_READ, again), now + READ_PAUSE_S)
+            self._timers.set(now + READ_PAUSE_S, self._read_list, again)
         else:
             self._end_reading(read, now, out, is_confirmed=True)
 
@@ -366,13 +366,13 @@ class Forgetter:
         forgetting.alive |= dict.fromkeys(filter(self._roster.is_active, forgetting.names))
         return [name for name in forgetting.names if name not in forgetting.alive]
 
-    def finish(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
+    def _finish(self, forgetting: Forgetting, now: float, out: list[Effect]) -> None:
         """Report the outcome, and remove the members here. If a node is unconfirmed, broadcast prunes for it.
 
         A single prune costs little, so it is also broadcast for a silent node, which may have lost only its ack.
         """
         self._running.discard(forgetting)
-        self._timers.cancel(SubjectTimer(Timer.FORGET_END, forgetting))
+        self._timers.cancel(self._finish, forgetting)
         forgetting.outcome.unconfirmed += [*forgetting.reading, *forgetting.unread]
         forgetting.reading.clear()
         # A later attempt has less time, so a node's silence does not withdraw its objection to an earlier one.

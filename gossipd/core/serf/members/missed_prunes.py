@@ -13,7 +13,7 @@ from random import Random
 from gossipd.core.effects import INFO, Effect, Notice
 from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.members.roster import Roster
-from gossipd.core.serf.timers import Timer, Timers
+from gossipd.core.serf.timers import Timers
 
 PRUNE_AGAIN_MAX = 100
 """The number of members that are pruned again in one round. Others follow after later push/pulls."""
@@ -46,10 +46,10 @@ class MissedPrunes:
                 break
             if name in status_ltimes and (name in left or status_ltimes[name] <= pruned.ltime):
                 self._missed[name] = pruned.ltime
-        if self._missed and Timer.PRUNE_AGAIN not in self._timers:
-            self._timers.set(Timer.PRUNE_AGAIN, now + PRUNE_AGAIN_DELAY_S * (1 + self._rng.random()))
+        if self._missed and not self._timers.is_set(self._prune_again):
+            self._timers.set(now + PRUNE_AGAIN_DELAY_S * (1 + self._rng.random()), self._prune_again)
 
-    def prune_again(self, now: float, out: list[Effect]) -> None:
+    def _prune_again(self, now: float, out: list[Effect]) -> None:
         """Broadcast the missed prunes again, unless the member has joined or another node has pruned it again."""
         missed = self._missed
         self._missed = {}

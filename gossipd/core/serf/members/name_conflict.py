@@ -35,7 +35,7 @@ from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.messages import decode_conflict_response, encode_conflict_response
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
 from gossipd.core.serf.queries.sender import Queries
-from gossipd.core.serf.timers import Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
 from gossipd.core.timers import TokenBucket
@@ -164,7 +164,7 @@ class NameConflict:
             other_address is None
             or not self._config.resolve_name_conflicts
             or self._vote is not None
-            or Timer.CONFLICT_COOLDOWN in self._timers
+            or self._timers.is_set(self._end_cooldown)
         ):
             return
 
@@ -174,7 +174,7 @@ class NameConflict:
                 out.append(Notice(ERROR, text))
                 self._start_vote(_Vote(other_address), now, out)
 
-        self._timers.set(Timer.CONFLICT_COOLDOWN, now + COOLDOWN_S)
+        self._timers.set(now + COOLDOWN_S, self._end_cooldown)
         self._memberlist.ping(existing.name, other_address, on_ping_done, now, out)
 
     def _record_sighting(self, host: str, name: str, now: float) -> None:
@@ -241,14 +241,14 @@ class NameConflict:
         """Start to challenge the node at `address`, unless that is in progress or would exceed the rate limit."""
         if address not in self._challenges and self._challenge_limit.take(now):
             self._challenges[address] = CHALLENGE_COPIES
-            self._timers.set(Timer.CONFLICT_CHALLENGE, now)
+            self._timers.set(now, self._send_challenges)
 
-    def send_challenges(self, now: float, out: list[Effect]) -> None:
+    def _send_challenges(self, now: float, out: list[Effect]) -> None:
         """Send the next copy of each challenge, unless this node has lost its name or is leaving."""
         due = {} if self.lost_reason or self._roster.leaving else self._challenges
         self._challenges = {address: copies - 1 for address, copies in due.items() if copies > 1}
         if self._challenges:
-            self._timers.set(Timer.CONFLICT_CHALLENGE, now + CHALLENGE_PAUSE_S)
+            self._timers.set(now + CHALLENGE_PAUSE_S, self._send_challenges)
         for address in due:
             self._memberlist.send_own_alive(address, out)
 
@@ -258,10 +258,10 @@ class NameConflict:
             f"lost the name {self._memberlist.config.name!r} to {format_address(vote.other_address)}: {tally}"
         )
         self._conflict_seen = False
-        self._timers.set(Timer.CONFLICT_COOLDOWN, now + LOST_COOLDOWN_S)
+        self._timers.set(now + LOST_COOLDOWN_S, self._end_cooldown)
         out.append(NameLost(self.lost_reason))
 
-    def end_cooldown(self, now: float, out: list[Effect]) -> None:
+    def _end_cooldown(self, now: float, out: list[Effect]) -> None:
         """Take a lost name back if the conflicting node was not seen during the pause. New votes are possible again."""
         if self.lost_reason and not self._conflict_seen:
             self.lost_reason = ""
@@ -278,7 +278,7 @@ class NameConflict:
             self._empty_votes = 0  # The node of that earlier conflict has stopped.
         self._empty_votes += 1
         self._last_empty_vote_at = now
-        self._timers.set(Timer.CONFLICT_COOLDOWN, now + COOLDOWN_S)
+        self._timers.set(now + COOLDOWN_S, self._end_cooldown)
         return self._empty_votes < 2
 
     def cast_vote(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:

@@ -32,7 +32,7 @@ from gossipd.core.serf.messages import (
     encode_response,
 )
 from gossipd.core.serf.queries.internal import is_ping, may_carry_keys, sends_plaintext
-from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member, address_of
 from gossipd.core.timers import TokenBucket
@@ -181,16 +181,16 @@ class AnswerSender:
             self._transmit(answers, message, out)
             return
         if not answers.held:
-            self._timers.set(SubjectTimer(Timer.HELD_ANSWER, key), now + delay_s)
+            self._timers.set(now + delay_s, self._release, key)
         answers.held.append((now + delay_s, message))
 
-    def release(self, key: QueryKey, now: float, out: list[Effect]) -> None:
+    def _release(self, key: QueryKey, now: float, out: list[Effect]) -> None:
         """Send the first held answer to a query, and schedule the next one."""
         answers = self._answers[key]
         _, message = answers.held.popleft()
         if answers.held:
             due, _ = answers.held[0]
-            self._timers.set(SubjectTimer(Timer.HELD_ANSWER, key), due)
+            self._timers.set(due, self._release, key)
         self._transmit(answers, message, out)
 
     def stop_holding(self, out: list[Effect]) -> None:
@@ -202,7 +202,7 @@ class AnswerSender:
     def _release_all(self, key: QueryKey, out: list[Effect]) -> None:
         """Send all held answers to a query."""
         answers = self._answers[key]
-        self._timers.cancel(SubjectTimer(Timer.HELD_ANSWER, key))
+        self._timers.cancel(self._release, key)
         while answers.held:
             _, message = answers.held.popleft()
             self._transmit(answers, message, out)

@@ -34,7 +34,7 @@ from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.messages import ACK_FLAG, NO_BROADCAST_FLAG, QueryMessage, encode_query
 from gossipd.core.serf.queries.filters import NO_NODE, encode_filters
 from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, may_carry_keys, sends_plaintext
-from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.memberlist import Memberlist
 
 QUIET_S = 0.6
@@ -168,13 +168,13 @@ class Repeater:
         copies_until = now + min(COPY_FRACTION * (deadline - now), COPY_MAX_S) if may_copy else -inf
         follow_up = _FollowUp(query, awaited, now, deadline, waits_for_scripts, copies_until, now, is_split)
         self._follow_ups[query.ltime] = follow_up
-        self._timers.set(_due_timer(query.ltime), follow_up.begins_at)
+        self._timers.set(follow_up.begins_at, self._queue_due, query.ltime)
 
     def stop(self, ltime: int) -> None:
         """Send no more requests for a query."""
         self._follow_ups.pop(ltime, None)
         self._turns.pop(ltime, None)
-        self._timers.cancel(_due_timer(ltime))
+        self._timers.cancel(self._queue_due, ltime)
 
     def on_answer(self, ltime: int, name: str, now: float, *, scripts_run: bool) -> None:
         """Note an answer of a member that was awaited until now. If it still is, put off the next request to it."""
@@ -191,30 +191,30 @@ class Repeater:
         if now < follow_up.deadline and not (scripts_run and follow_up.waits_for_scripts):
             pause_s = min(pause_s, (follow_up.deadline - now) / 2)
         due = follow_up.not_before[name] = now + max(pause_s, follow_up.retry_s)
-        if follow_up.has_begun and ltime not in self._turns and due < self._timers.deadline(_due_timer(ltime)):
-            self._timers.set(_due_timer(ltime), due)
+        if follow_up.has_begun and ltime not in self._turns and due < self._timers.deadline(self._queue_due, ltime):
+            self._timers.set(due, self._queue_due, ltime)
 
-    def queue_due(self, ltime: int, now: float, out: list[Effect]) -> None:
+    def _queue_due(self, ltime: int, now: float, out: list[Effect]) -> None:
         """Queue a request to each member of a query that is due. If none is, look again when the first one will be."""
         follow_up = self._follow_ups[ltime]
         if not follow_up.has_begun and now < follow_up.begins_at:
-            self._timers.set(_due_timer(ltime), follow_up.begins_at)
+            self._timers.set(follow_up.begins_at, self._queue_due, ltime)
             return
         follow_up.has_begun = True
         not_before = follow_up.not_before
         follow_up.queue.extend(name for name in follow_up.awaited if not_before.get(name, now) <= now)
         if follow_up.queue:
             self._turns[ltime] = follow_up
-            self._timers.set(Timer.QUERY_REQUESTS, max(now, self._next_batch_at))
+            self._timers.set(max(now, self._next_batch_at), self._send_batch)
         elif follow_up.awaited:
             first_due = min(not_before[name] for name in follow_up.awaited)
-            self._timers.set(_due_timer(ltime), max(first_due, now + follow_up.retry_s))
+            self._timers.set(max(first_due, now + follow_up.retry_s), self._queue_due, ltime)
 
-    def send_batch(self, now: float, out: list[Effect]) -> None:
+    def _send_batch(self, now: float, out: list[Effect]) -> None:
         """Send the next batch of queued requests. The queries take turns."""
         self._next_batch_at = now + BATCH_PAUSE_S
         if self._turns:
-            self._timers.set(Timer.QUERY_REQUESTS, self._next_batch_at)
+            self._timers.set(self._next_batch_at, self._send_batch)
         room = BATCH_SIZE
         while room and self._turns:
             ltime, follow_up = next(iter(self._turns.items()))
@@ -222,7 +222,7 @@ class Repeater:
             room -= self._send_queued(follow_up, room, now, out)
             if not follow_up.queue:
                 del self._turns[ltime]
-                self._timers.set(_due_timer(ltime), now + follow_up.retry_s)
+                self._timers.set(now + follow_up.retry_s, self._queue_due, ltime)
 
     def _send_queued(self, follow_up: _FollowUp, limit: int, now: float, out: list[Effect]) -> int:
         """Send up to `limit` of a query's queued requests, and return their number."""
@@ -255,7 +255,3 @@ class Repeater:
             return None
         remaining_ns = int((follow_up.deadline - now) * 1e9)
         return replace(query, flags=query.flags | NO_BROADCAST_FLAG, timeout_ns=remaining_ns)
-
-
-def _due_timer(ltime: int) -> SubjectTimer:
-    return SubjectTimer(Timer.MISSING_ANSWERS, ltime)

@@ -29,7 +29,7 @@ from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, is_ping
 from gossipd.core.serf.queries.repeats import COPY_MAX_S, reminded_id
 from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.serf.tags import decode_tags
-from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import address_of
 from gossipd.core.timers import TokenBucket
@@ -295,11 +295,11 @@ class Responder:
             return
         if len(self._pending) >= PENDING_MAX:
             dropped_id, _ = self._pending.popitem(last=False)
-            self._timers.cancel(SubjectTimer(Timer.RECEIVED_QUERY_EXPIRY, dropped_id))
+            self._timers.cancel(self._expire, dropped_id)
         self._pending[received.id] = received
-        self._timers.set(SubjectTimer(Timer.RECEIVED_QUERY_EXPIRY, received.id), received.deadline)
+        self._timers.set(received.deadline, self._expire, received.id)
 
-    def expire(self, id: int, now: float, out: list[Effect]) -> None:
+    def _expire(self, id: int, now: float, out: list[Effect]) -> None:
         """Drop the pending query with this local id, because its deadline has come."""
         del self._pending[id]
 

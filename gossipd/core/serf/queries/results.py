@@ -18,7 +18,7 @@ from gossipd.core.serf.blobs.blobs import Blobs
 from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX
 from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, QueryResponse, decode
 from gossipd.core.serf.queries.responder import ReceivedQuery, Responder, report_token
-from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.errors import CommandError, WireError
 
 RUNNING_PAUSES_S = (0.5, 1.0, 2.0, 4.0)
@@ -87,16 +87,16 @@ class ScriptReports:
                 # Report at once, or this short query could end before the first report arrives.
                 pauses_s = chain([0.0], pauses_s)
             self._latest[report.token] = _LatestReport(received, response, pauses_s)
-            self._timers.set(SubjectTimer(Timer.SCRIPT_REPORT, report.token), now + next(pauses_s))
+            self._timers.set(now + next(pauses_s), self._send_latest, report.token)
         else:
             self._add_result(response, report, report.result, query, now)
             self._latest[report.token] = _LatestReport(received, response, iter(RESULT_PAUSES_S))
-            self.send_latest(report.token, now, out)
+            self._send_latest(report.token, now, out)
 
     def cancel(self, token: bytes) -> None:
         """Stop repeating the latest report for the query with this token."""
         self._latest.pop(token, None)
-        self._timers.cancel(SubjectTimer(Timer.SCRIPT_REPORT, token))
+        self._timers.cancel(self._send_latest, token)
 
     def _add_result(
         self, response: QueryResponse, report: Report, result: ScriptResult, query: QueryMessage, now: float
@@ -134,12 +134,12 @@ class ScriptReports:
             overhead += REFERENCE_FIELD_BYTES
         return min(max(self._responder.response_bytes - overhead, 0), PACKET_OUTPUT_BYTES_MAX)
 
-    def send_latest(self, token: bytes, now: float, out: list[Effect]) -> None:
+    def _send_latest(self, token: bytes, now: float, out: list[Effect]) -> None:
         """Send the latest report for the query with this token, and schedule the next copy if one remains."""
         latest = self._latest[token]
         pause_s = next(latest.pauses_s, None)
         if pause_s is None:
             del self._latest[token]
         else:
-            self._timers.set(SubjectTimer(Timer.SCRIPT_REPORT, token), now + pause_s)
+            self._timers.set(now + pause_s, self._send_latest, token)
         self._responder.send(latest.received, latest.response, now, out)

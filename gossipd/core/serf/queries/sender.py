@@ -23,7 +23,7 @@ from gossipd.core.serf.queries.repeats import Repeater, addressed_to, reminder_f
 from gossipd.core.serf.queries.responder import TIMEOUT_MAX_S, Responder
 from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.tags import decode_tags
-from gossipd.core.serf.timers import SubjectTimer, Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
 from gossipd.errors import CommandError
@@ -223,7 +223,7 @@ class Queries:
             self._apply_tag_filters(running, filters)
         if running.unfiltered:
             self._selecting.append((running, filters))
-            self._timers.set(Timer.QUERY_RECIPIENTS, now + SLICE_PAUSE_S)
+            self._timers.set(now + SLICE_PAUSE_S, self._select_recipients)
         if packed.is_split:
             if self._memberlist.config.name in request.nodes:
                 self._responder.receive(addressed_to(query, self._memberlist.config.name, 0.0), now, out)
@@ -269,7 +269,7 @@ class Queries:
             on_end=on_end,
             deadline=now + timeout_s,
         )
-        self._timers.set(SubjectTimer(Timer.SENT_QUERY_END, ltime), running.deadline)
+        self._timers.set(running.deadline, self._end_if_finished, ltime)
         return running
 
     def _follow_up(self, running: RunningQuery, query: QueryMessage, now: float) -> None:
@@ -313,16 +313,16 @@ class Queries:
         members = self._roster.table.values()
         return [member for member in members if (names is None or member.name in names) and _can_respond(member)]
 
-    def select_recipients(self, now: float, out: list[Effect]) -> None:
+    def _select_recipients(self, now: float, out: list[Effect]) -> None:
         """Apply the tag filters of the oldest query that has unfiltered members to the next slice of them."""
-        self._timers.set(Timer.QUERY_RECIPIENTS, now + SLICE_PAUSE_S)
+        self._timers.set(now + SLICE_PAUSE_S, self._select_recipients)
         running, filters = self._selecting[0]
         self._apply_tag_filters(running, filters)
         if not running.unfiltered:
             self._selecting.popleft()
             self._schedule_end_if_finished(running.ltime, running, now)
         if not self._selecting:
-            self._timers.cancel(Timer.QUERY_RECIPIENTS)
+            self._timers.cancel(self._select_recipients)
 
     def _apply_tag_filters(self, running: RunningQuery, filters: Filters) -> None:
         """Filter a slice of the unfiltered members, and remove those that do not pass from the query's recipients.
@@ -434,9 +434,9 @@ class Queries:
     def _schedule_end_if_finished(self, ltime: int, running: RunningQuery, now: float) -> None:
         """Make a query's timer due at once if the query has nothing left to wait for."""
         if running.is_finished(now):
-            self._timers.set(SubjectTimer(Timer.SENT_QUERY_END, ltime), now)
+            self._timers.set(now, self._end_if_finished, ltime)
 
-    def end_if_finished(self, ltime: int, now: float, out: list[Effect]) -> None:
+    def _end_if_finished(self, ltime: int, now: float, out: list[Effect]) -> None:
         """End the query with this Lamport time and report its outcome, or poll again soon if scripts still run."""
         running = self._running[ltime]
         if running.is_finished(now):
@@ -446,7 +446,7 @@ class Queries:
                 running.report_scripts(source, now, out)
             running.on_end(running.outcome(), now, out)
         else:
-            self._timers.set(SubjectTimer(Timer.SENT_QUERY_END, ltime), now + OVERTIME_POLL_S)
+            self._timers.set(now + OVERTIME_POLL_S, self._end_if_finished, ltime)
 
 
 def _can_respond(member: Member) -> bool:

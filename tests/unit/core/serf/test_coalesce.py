@@ -13,7 +13,7 @@ from gossipd.core.serf.coalesce import HELD_MEMBERS_MAX, PRESENT, MemberCoalesce
 from gossipd.core.serf.members.roster import ALIVE, FAILED, Change
 from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.snapshot import Snapshot
-from gossipd.core.serf.timers import Timer, Timers
+from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.table import Member
 from tests.support.serf import replay
@@ -83,8 +83,7 @@ def test_the_first_event_of_a_burst_passes_at_once_and_followers_gather_until_it
 def test_after_a_quiet_period_the_next_event_is_a_first_one_again():
     bench = Bench()
     bench.add_change(MEMBER_JOIN, "a", now=1.0)
-    bench.timers.pop_due(2.0)
-    bench.coalescer.end_burst(0.0, bench.out)
+    bench.timers.advance(2.0, bench.out)
     bench.take_summaries()
     assert bench.timers.next_deadline() == float("inf")
     bench.add_change(MEMBER_JOIN, "b", now=9.0)
@@ -97,8 +96,8 @@ def test_a_steady_stream_is_delivered_every_period_and_stays_a_burst():
     for tick in range(80):
         now = tick / 10
         while bench.timers.next_deadline() <= now:
-            assert bench.timers.pop_due(now) is Timer.MEMBER_FLUSH
-            bench.coalescer.end_period(now, bench.out)
+            assert bench.timers.deadline(bench.coalescer.end_burst) > now
+            bench.timers.advance(now, bench.out)
         bench.add_change(MEMBER_JOIN, f"n{tick}", now=now)
         delivered += [(now, len(names)) for _, names in bench.take_summaries()]
     assert delivered == [(0.0, 1), (3.0, 29), (6.0, 30)]
@@ -200,12 +199,7 @@ def test_random_changes_always_give_a_possible_sequence_of_events(seed):
     rng, bench, now, happened, delivered = Random(seed), Bench(), 0.0, "", [""]
     for _ in range(100):
         now += rng.choice((0.01, 0.3, 2.0))
-        while (due := bench.timers.pop_due(now)) is not None:
-            handlers = {
-                Timer.MEMBER_BURST_END: bench.coalescer.end_burst,
-                Timer.MEMBER_FLUSH: bench.coalescer.end_period,
-            }
-            handlers[due](now, bench.out)
+        bench.timers.advance(now, bench.out)
         if happened == MEMBER_REAP:
             del bench.members["web"]
         happened = rng.choice(NEXT[happened])
@@ -310,8 +304,7 @@ def test_which_user_events_wait_for_the_end_of_a_burst(monkeypatch, settings, ev
     timers, out = Timers(), []
     coalescer = UserCoalescer(**{"period_s": 3.0, "quiescent_s": 1.0} | settings, timers=timers)
     assert add_events(coalescer, events) == at_once
-    timers.pop_due(1.0)
-    coalescer.end_burst(1.0, out)
+    timers.advance(1.0, out)
     assert [emit.event.ltime for emit in out] == at_the_end and timers.next_deadline() == inf
 
 
@@ -320,7 +313,7 @@ def test_each_period_of_a_burst_of_user_events_starts_afresh():
     coalescer = UserCoalescer(3.0, 1.0, timers)
     add_events(coalescer, "a@5 a@6")
     coalescer.end_period(3.0, out)
-    assert add_events(coalescer, "a@2") == [] and timers.deadline(Timer.USER_FLUSH) == 6.0
+    assert add_events(coalescer, "a@2") == [] and timers.deadline(coalescer.end_period) == 6.0
     coalescer.end_period(6.0, out)
     assert [emit.event.ltime for emit in out] == [6, 2]
 
