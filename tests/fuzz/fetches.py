@@ -135,7 +135,7 @@ class Fetches:
             lambda result, error: None,
             lambda answer: response_body(answer, with_results=True),
         )
-        id = daemon.node.serf.queries._running[ltime].id
+        id = daemon.node.serf.queries._running[ltime].sent.query.id
         message = message.replace(pack(SEED_ID), pack(id)).replace(pack(SEED_LTIME), pack(ltime))
         daemon.engine.receive(bytes([USER]) + message, PEERS[0])
 

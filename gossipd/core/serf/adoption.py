@@ -7,36 +7,28 @@ is different, because the same members have the old and the new key.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from gossipd.core.commands import AdoptCluster
 from gossipd.core.effects import Effect, Reply
 from gossipd.core.events import MEMBER_JOIN
-from gossipd.core.serf.members.address_change import AddressChange
-from gossipd.core.serf.members.rejoin import Rejoiner
-from gossipd.core.serf.members.roster import Roster
+from gossipd.core.serf.members.members import Members
 from gossipd.core.serf.queries.keys import Keys
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.serf.silences.silencer import Silencer
-from gossipd.core.serf.snapshot import Snapshot
-from gossipd.core.serf.user_events import JoinEventBuffer, UserEvents
-from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.serf.user_events import UserEvents
 
 
-@dataclass(frozen=True, slots=True)
-class Adoption:
+class Adoption(Component):
     """Runs the commands `AdoptKey` and `AdoptCluster`. Each takes effect when its keys have been saved."""
 
-    _memberlist: Memberlist
-    _roster: Roster
-    _rejoiner: Rejoiner
-    _keys: Keys
-    _events: UserEvents
-    _join_buffer: JoinEventBuffer
-    _snapshot: Snapshot
-    _restored: RestoredState
-    _address_change: AddressChange
-    _silencer: Silencer
+    def __init__(
+        self, shared: SharedState, members: Members, events: UserEvents, keys: Keys, silencer: Silencer
+    ) -> None:
+        super().__init__(shared)
+        self._members = members
+        self._roster = members.roster
+        self._events = events
+        self._keys = keys
+        self._silencer = silencer
 
     def adopt_key(self, key: bytes, id: int, now: float, out: list[Effect]) -> None:
         """Make `key` the primary key. If it is the first key of a node that is alone, a new cluster begins."""
@@ -65,8 +57,8 @@ class Adoption:
                     self._memberlist.rename_cluster(command.cluster)
                     self._snapshot.record_invitation(command.cluster)
                 self._snapshot.record_member(MEMBER_JOIN, command.peer, command.address)
-                self._rejoiner.add(command.peer, command.address, now)
-                self._address_change.on_invited(now)
+                self._members.rejoiner.add(command.peer, command.address, now)
+                self._members.address_change.on_invited(now)
             out.append(Reply(id, error=failure))
 
         self._keys.replace(lambda: command.keys, on_saved, now, out)
@@ -84,7 +76,7 @@ class Adoption:
     def _discard_messages(self, now: float, out: list[Effect]) -> None:
         """Drop what has arrived so far, and would be applied or passed on later."""
         self._keys.begin_generation(now, out)
-        self._join_buffer.discard()
+        self._events.join_buffer.discard()
         self._events.withhold_recent()
         self._roster.intents.clear()
         self._roster.pruned.clear()  # missed_prunes.py would broadcast these again.

@@ -11,16 +11,11 @@ from gossipd.core.commands import ForceLeave, Join, Leave, SetTags
 from gossipd.core.effects import WARNING, Effect, Notice, Reply
 from gossipd.core.failures import JoinFailure, serf_error_list
 from gossipd.core.serf.change_queue import ChangeQueue, Save
-from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.lamport import LamportClock
 from gossipd.core.serf.members.roster import ALIVE, Roster
-from gossipd.core.serf.messages import LeaveIntent, encode_leave
-from gossipd.core.serf.queues import Queues
+from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.serf.tags import encode_tags, require_room
-from gossipd.core.serf.timers import Timers
 from gossipd.core.serf.user_events import JoinEventBuffer
 from gossipd.core.swim.broadcasts import BroadcastDone
-from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.push_pull import JoinDone
 from gossipd.errors import CommandError
 from gossipd.model.forget_errors import still_alive_error
@@ -43,7 +38,7 @@ OnSent = Callable[[bool, float, list[Effect]], None]
 """Called with (sent, now, out) when the wait for a broadcast ends. `sent` is False if the wait timed out."""
 
 
-class LocalNode:
+class LocalNode(Component):
     """Runs the commands `Join`, `Leave`, `ForceLeave` and `SetTags`, and holds this node's tags.
 
     `flush_events` delivers the events that the coalescers are holding. It is called at the end of a leave.
@@ -51,22 +46,14 @@ class LocalNode:
 
     def __init__(
         self,
-        config: SerfConfig,
-        memberlist: Memberlist,
+        shared: SharedState,
         roster: Roster,
-        clock: LamportClock,
-        queues: Queues,
         save_tags: SaveTags,
-        timers: Timers,
         join_buffer: JoinEventBuffer,
         flush_events: Callable[[list[Effect]], None],
     ) -> None:
-        self._config = config
-        self._memberlist = memberlist
+        super().__init__(shared)
         self._roster = roster
-        self._clock = clock
-        self._queues = queues
-        self._timers = timers
         self._join_buffer = join_buffer
         self._flush_events = flush_events
         self._tag_changes = ChangeQueue("tags", save_tags)
@@ -74,11 +61,13 @@ class LocalNode:
         self.left = False  # True when the leave is complete. `Roster.leaving` is True from its start.
         self.joins_without_replay = 0  # The joins in progress that ignore earlier user events.
         self._join_commands: Counter[bool] = Counter()  # The `Join` commands in progress, by their `replay`.
-        self.tags: Mapping[str, str] = dict(config.tags)  # The tags of the settings and of clients, which are saved.
-        self.managed_tags: Mapping[str, str] = dict(config.managed_tags)
-        require_room(self.tags, self.managed_tags, config.protocol)
+        self.tags: Mapping[str, str] = dict(
+            shared.config.tags
+        )  # The tags of the settings and of clients, which are saved.
+        self.managed_tags: Mapping[str, str] = dict(shared.config.managed_tags)
+        require_room(self.tags, self.managed_tags, shared.config.protocol)
         self.published_tags = published_tags(self.tags, self.managed_tags)  # The tags that members see.
-        self.meta = encode_tags(self.published_tags, config.protocol)
+        self.meta = encode_tags(self.published_tags, shared.config.protocol)
 
     # Joining
 
@@ -127,17 +116,6 @@ class LocalNode:
             if self.joins_without_replay and not self._roster.anyone_else_alive():
                 self._join_buffer.start(now)
 
-    def broadcast_handover_intent(self, now: float) -> None:
-        """Broadcast a leave intent about this node without leaving, as a step of an address change.
-
-        The caller overrides it with a join intent soon afterwards (see address_change.py).
-        """
-        name = self._memberlist.config.name
-        ltime = self._clock.increment()
-        # Give our own record a later time, so that we do not refute the intent when it comes back.
-        self._roster.apply_join_intent(name, self._clock.time, now)
-        self._queues.send(self._clock, encode_leave(LeaveIntent(ltime, name)), now)
-
     # Leaving
 
     def leave(self, command: Leave, id: int, now: float, out: list[Effect]) -> None:
@@ -158,9 +136,11 @@ class LocalNode:
         states = {announced.state for announced in announcements(self.published_tags)}
         if stop.kind == StopKind.DAEMON and states == {ServiceState.DRAINED}:
             stop = NO_STOP  # A member that has missed the drain must not keep these instances as its last resort.
-        message = self._apply_leave_intent(self._memberlist.config.name, now, out, returns=command.returns, stop=stop)
+        message = self._roster.new_leave_intent(self._local_name, now, out, returns=command.returns, stop=stop)
         if has_recipients:
-            self._queues.send(self._clock, message, now, self._wait_for_broadcast(self._send_leave_message, now))
+            self._queues.send(
+                self._clocks.member, message, now, self._wait_for_broadcast(self._send_leave_message, now)
+            )
         else:
             self._send_leave_message(True, now, out)
 
@@ -194,12 +174,12 @@ class LocalNode:
 
         Raise CommandError for a prune of a live member, because Serf's agents would never list that member again.
         """
-        member = self._roster.table.get(command.name)
+        member = self._table.get(command.name)
         if command.prune and member is not None and member.status is ALIVE:
             raise CommandError(still_alive_error(command.name))
         # Check this before applying the intent, which may be about the only other member.
         has_recipients = self._roster.anyone_else_alive()
-        message = self._apply_leave_intent(command.name, now, out, prune=command.prune)
+        message = self._roster.new_leave_intent(command.name, now, out, prune=command.prune)
         if not has_recipients:
             out.append(Reply(id))
             return
@@ -207,27 +187,7 @@ class LocalNode:
         def on_sent(sent: bool, now: float, out: list[Effect]) -> None:
             out.append(Reply(id, error="" if sent else "timed out broadcasting node removal"))
 
-        self._queues.send(self._clock, message, now, self._wait_for_broadcast(on_sent, now))
-
-    def broadcast_leave_intent(self, name: str, now: float, out: list[Effect], *, prune: bool) -> None:
-        """Apply and broadcast a leave intent for the member `name`, without waiting."""
-        self._queues.send(self._clock, self._apply_leave_intent(name, now, out, prune=prune), now)
-
-    def _apply_leave_intent(
-        self,
-        name: str,
-        now: float,
-        out: list[Effect],
-        *,
-        prune: bool = False,
-        returns: bool = False,
-        stop: Stop = NO_STOP,
-    ) -> bytes:
-        """Create a leave intent with the next Lamport time, apply it to this node's roster, and return it encoded."""
-        intent = LeaveIntent(self._clock.increment(), name, prune, returns, stop)
-        self._roster.apply_stop(name, stop._replace(ltime=intent.ltime), now)
-        self._roster.apply_leave_intent(name, intent.ltime, now, out, prune=prune)
-        return encode_leave(intent)
+        self._queues.send(self._clocks.member, message, now, self._wait_for_broadcast(on_sent, now))
 
     # Tags
 

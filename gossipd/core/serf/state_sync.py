@@ -3,47 +3,33 @@
 from __future__ import annotations
 
 import math
-from random import Random
 
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.effects import INFO, Effect, Notice
-from gossipd.core.serf.lamport import Clocks
-from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.members.departures import Prune, Stage
+from gossipd.core.serf.members.members import Members
 from gossipd.core.serf.members.missed_prunes import MissedPrunes
-from gossipd.core.serf.members.roster import LEAVING, LEFT, Roster, ignore_join_result
+from gossipd.core.serf.members.roster import LEAVING, LEFT, ignore_join_result
 from gossipd.core.serf.messages import PushPullState, decode_push_pull, encode_push_pull
+from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.serf.silences.table import Silences
 from gossipd.core.serf.user_events import UserEvents
-from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
 
 CATCH_UP_PAUSE_S = 10.0
 """The minimum time between two push/pulls that implausible Lamport times cause, because such times can be forged."""
 
 
-class StateSync:
+class StateSync(Component):
     """Encodes this node's Serf state for a push/pull, and merges a peer's."""
 
-    def __init__(
-        self,
-        clocks: Clocks,
-        memberlist: Memberlist,
-        roster: Roster,
-        local_node: LocalNode,
-        events: UserEvents,
-        missed_prunes: MissedPrunes,
-        silences: Silences,
-        rng: Random,
-    ) -> None:
-        self._clocks = clocks
-        self._memberlist = memberlist
-        self._roster = roster
-        self._local_node = local_node
+    def __init__(self, shared: SharedState, members: Members, events: UserEvents, silences: Silences) -> None:
+        super().__init__(shared)
+        self._roster = members.roster
+        self._local_node = members.local_node
         self._events = events
-        self._missed_prunes = missed_prunes
+        self._missed_prunes = MissedPrunes(shared, members.roster)
         self._silences = silences
-        self._rng = rng
         self._next_catch_up = -math.inf  # The earliest time for the next catch-up, in monotonic seconds.
 
     def catch_up(self, source: Address, now: float, out: list[Effect]) -> None:
@@ -147,7 +133,7 @@ class StateSync:
                 roster.apply_leave_intent(name, ltime, now, out)
         for name, ltime in state.status_ltimes.items():
             # Skip this node's own status time, which could make newer leave intents about it look old.
-            if name not in left and name != roster.local_name and clock.accepts_direct(ltime):
+            if name not in left and name != self._local_name and clock.accepts_direct(ltime):
                 roster.apply_join_intent(name, ltime, now)
         for name in state.failed or ():
             if name not in left and clock.accepts_direct(ltime := state.status_ltimes.get(name, 0)):

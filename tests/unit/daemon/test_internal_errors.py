@@ -63,7 +63,7 @@ FAULT_SITES: dict[str, tuple[Callable[[Daemon], Any], str]] = {
     "periodic push/pull": (lambda daemon: daemon.engine.node.gossiper._push_pulls, "start"),
     "reaping": (lambda daemon: daemon.engine.node.serf.roster, "_expire_intents"),
     "reconnect": (lambda daemon: daemon.engine.node.serf.roster._rng, "choice"),
-    "member event": (lambda daemon: daemon.engine.node.serf._coalescer, "add"),
+    "member event": (lambda daemon: daemon.engine.node.serf.members.coalescer, "add"),
 }
 
 

@@ -17,9 +17,7 @@ from typing import TypeGuard
 from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.serf.blobs.references import is_reference, reference_to, referenced_bytes
-from gossipd.core.serf.members.roster import Roster
-from gossipd.core.serf.timers import Timers
-from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Err, Message, User
 from gossipd.core.wire.stream import encode_user
@@ -73,13 +71,11 @@ def encode_fetch_reply(blob: bytes | None) -> bytes:
     return encode(Err(NOT_KEPT)) if blob is None else encode_user(blob)
 
 
-class Blobs:
+class Blobs(Component):
     """Keeps and serves this node's blobs, and fetches those of other members."""
 
-    def __init__(self, memberlist: Memberlist, roster: Roster, timers: Timers) -> None:
-        self._memberlist = memberlist
-        self._roster = roster
-        self._timers = timers
+    def __init__(self, shared: SharedState) -> None:
+        super().__init__(shared)
         self._kept: dict[bytes, bytes] = {}  # By reference, oldest first.
         self._kept_bytes = 0
         self._pinned: dict[bytes, bytes] = {}
@@ -121,7 +117,7 @@ class Blobs:
 
         The address comes from the member list and never from a message, so no message can direct the connection.
         """
-        member = self._roster.table.get(name)
+        member = self._table.get(name)
         if blob := self._find(reference):
             on_fetched(blob, now, out)
         elif member is self._memberlist.local:

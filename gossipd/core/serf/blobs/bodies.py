@@ -10,8 +10,8 @@ sender lets the connections wait for their turn, and the recipients allow for th
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, replace
-from random import Random
 
 from gossipd.base.text import to_bytes
 from gossipd.core.commands import Report, ScriptResult
@@ -19,10 +19,8 @@ from gossipd.core.effects import Effect, Emit
 from gossipd.core.events import NOT_RUN_STATUS, QueryEvent
 from gossipd.core.serf.blobs.blobs import Blobs, FetchFailure
 from gossipd.core.serf.messages import QueryMessage, decode_body
-from gossipd.core.serf.queries.responder import Responder
 from gossipd.core.serf.queries.results import ScriptReports
-from gossipd.core.serf.timers import Timers
-from gossipd.core.swim.config import SwimConfig
+from gossipd.core.serf.shared import Component, SharedState
 from gossipd.errors import WireError
 
 AWAITED_MAX = 32
@@ -50,24 +48,16 @@ class _Awaited:
     retries_until: float
 
 
-class BodyFetcher:
+class BodyFetcher(Component):
     """Completes received queries that have a body. It reports to their senders until the handlers take over."""
 
     def __init__(
-        self,
-        config: SwimConfig,
-        responder: Responder,
-        reports: ScriptReports,
-        blobs: Blobs,
-        rng: Random,
-        timers: Timers,
+        self, shared: SharedState, reports: ScriptReports, blobs: Blobs, will_run_scripts: Callable[[QueryEvent], bool]
     ) -> None:
-        self._config = config
-        self._responder = responder
+        super().__init__(shared)
+        self._will_run_scripts = will_run_scripts
         self._reports = reports
         self._blobs = blobs
-        self._rng = rng
-        self._timers = timers
         self._awaited: dict[int, _Awaited] = {}  # By the query's local id.
 
     def receive(self, query: QueryMessage, event: QueryEvent, now: float, out: list[Effect]) -> None:
@@ -94,7 +84,7 @@ class BodyFetcher:
             del self._awaited[id]
             self._finish(awaited.event, result, now, out)
 
-        deadline = now + self._config.tcp_timeout_s + SLOW_SENDER_SPREADS * awaited.spread_s
+        deadline = now + self._memberlist.config.tcp_timeout_s + SLOW_SENDER_SPREADS * awaited.spread_s
         self._blobs.fetch(awaited.event.source, awaited.reference, deadline, on_fetched, now, out)
 
     def stop(self, out: list[Effect]) -> None:
@@ -114,7 +104,7 @@ class BodyFetcher:
         except WireError as error:
             self._fail(event, f"the query is malformed: {error}", now, out)
             return
-        if not self._responder.will_run_scripts(event):
+        if not self._will_run_scripts(event):
             self._fail(event, "the handler was removed, or the daemon is stopping", now, out)
             return
         self._reports.cancel(event.token)

@@ -24,7 +24,6 @@ from functools import partial
 from math import inf
 
 from gossipd.base.text import to_bytes
-from gossipd.core.addresses import Address
 from gossipd.core.commands import (
     Forget,
     ForgetMany,
@@ -35,16 +34,13 @@ from gossipd.core.commands import (
     StartQuery,
 )
 from gossipd.core.effects import Effect, Reply
-from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.lamport import LamportClock
-from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.members.packed_names import pack_names, unpack_names
 from gossipd.core.serf.members.roster import ALIVE, Roster
 from gossipd.core.serf.messages import PING, LeaveIntent, decode, decode_push_pull, encode_leave
-from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
+from gossipd.core.serf.queries.answers import ReceivedQuery
 from gossipd.core.serf.queries.sender import Queries
-from gossipd.core.serf.timers import Timers
-from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.serf.shared import Component, SharedState
+from gossipd.core.serf.user_events import ReceiveMessage
 from gossipd.core.swim.table import SUSPECT, Member
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.messages import PushPull
@@ -144,35 +140,16 @@ class ListRead:
     attempt: int  # Counted from 1.
 
 
-class Forgetter:
+class Forgetter(Component):
     """Runs `Forget` and `ForgetMany` commands, and responds to the requests of other nodes.
 
-    `clock` is the clock for intents. `remove_from_snapshot` is called with a member's name. `receive_message` is called
-    with (message, source, now, out) to handle an encoded prune as if it were a broadcast.
+    `receive_message` handles the prune in a prune request as if it were a broadcast.
     """
 
-    def __init__(
-        self,
-        config: SerfConfig,
-        memberlist: Memberlist,
-        roster: Roster,
-        clock: LamportClock,
-        local_node: LocalNode,
-        queries: Queries,
-        responder: Responder,
-        timers: Timers,
-        remove_from_snapshot: Callable[[str], None],
-        receive_message: Callable[[bytes, Address, float, list[Effect]], None],
-    ) -> None:
-        self._config = config
-        self._memberlist = memberlist
+    def __init__(self, shared: SharedState, roster: Roster, queries: Queries, receive_message: ReceiveMessage) -> None:
+        super().__init__(shared)
         self._roster = roster
-        self._clock = clock
-        self._local_node = local_node
         self._queries = queries
-        self._responder = responder
-        self._timers = timers
-        self._remove_from_snapshot = remove_from_snapshot
         self._receive_message = receive_message
         self._running: set[Forgetting] = set()  # Those that count towards COMMANDS_MAX.
         self._open_reads = 0
@@ -193,7 +170,7 @@ class Forgetter:
 
     def forget_one(self, command: Forget, id: int, now: float, out: list[Effect]) -> None:
         """Start the command, whose reply is a `ForgetOutcome`. Raise CommandError if the member is alive or unknown."""
-        if command.name not in self._roster.table and command.name not in self._roster.departures:
+        if command.name not in self._table and command.name not in self._roster.departures:
             raise CommandError(unknown_member_error(command.name))
         self._attempt(SingleForget(id, command.name, now), now, out)
 
@@ -206,8 +183,8 @@ class Forgetter:
 
     def _attempt(self, single: SingleForget, now: float, out: list[Effect]) -> None:
         """Forget one member, or wait if it is leaving. Raise CommandError if it is alive here or is this node."""
-        member = self._roster.table.get(single.name)
-        if single.name == self._roster.local_name or (member is not None and member.status is ALIVE):
+        member = self._table.get(single.name)
+        if single.name == self._local_name or (member is not None and member.status is ALIVE):
             raise CommandError(still_alive_error(single.name))
         if self._roster.is_active(single.name):
             self._retry_later(single, now, out)
@@ -237,7 +214,7 @@ class Forgetter:
         """Pack the names into requests. Raise CommandError if one does not fit."""
         names = sorted(dict.fromkeys(names))
         query_bytes = min(self._config.query_bytes, self._memberlist.gossip_bytes_max)
-        room = query_bytes - REQUEST_OVERHEAD_BYTES - len(to_bytes(self._roster.local_name))
+        room = query_bytes - REQUEST_OVERHEAD_BYTES - len(to_bytes(self._local_name))
         # Even without a name to send, one request shows which nodes respond.
         blocks = pack_names([name for name in names if not self._roster.is_active(name)], room) or [b""]
         if max(map(len, blocks)) > room:
@@ -301,7 +278,7 @@ class Forgetter:
         """Request the member list of a node, unless the node or the time is gone."""
         if read.node not in read.forgetting.reading:
             return
-        member = self._roster.table.get(read.node)
+        member = self._table.get(read.node)
         if member is None or not member.is_up:
             self._end_reading(read, now, out, is_confirmed=False)
         elif self._open_reads >= OPEN_READS_MAX:
@@ -316,7 +293,7 @@ class Forgetter:
         forgetting = read.forgetting
         if read.node not in forgetting.reading:  # The command has ended without this list.
             return
-        member = self._roster.table.get(read.node)
+        member = self._table.get(read.node)
         ltimes = None if state is None else self._listed_departed(forgetting, read.node, state)
         if state is None or ltimes is None or member is None or read.attempt == READS_MAX:
             self._end_reading(read, now, out, is_confirmed=ltimes == {})
@@ -334,9 +311,9 @@ class Forgetter:
     def _send_prunes(self, forgetting: Forgetting, to: Member, names: list[str], after: int, out: list[Effect]) -> None:
         """Send a node prunes for the named members, with a Lamport time that is later than `after`."""
         if after >= forgetting.prune_ltime:
-            self._clock.adopt(after)
-            forgetting.prune_ltime = self._clock.increment()
-            self._clock.note_broadcast(forgetting.prune_ltime)
+            self._clocks.member.adopt(after)
+            forgetting.prune_ltime = self._clocks.member.increment()
+            self._clocks.member.note_broadcast(forgetting.prune_ltime)
         prunes = [encode_leave(LeaveIntent(forgetting.prune_ltime, name, prune=True)) for name in names]
         self._memberlist.send_users(to, prunes, out)
 
@@ -384,7 +361,7 @@ class Forgetter:
         self._remove(departed, now, out)
         if forgetting.outcome.unconfirmed or (forgetting.outcome.silent and len(departed) == 1):
             for name in departed:
-                self._local_node.broadcast_leave_intent(name, now, out, prune=True)
+                self._roster.broadcast_leave_intent(name, now, out, prune=True)
 
     # Removing members from this node
 
@@ -395,9 +372,9 @@ class Forgetter:
         """
         names = unpack_names(received.query.forget)
         up = bytes(position for position, name in enumerate(names) if self._roster.is_active(name))
-        if received.query.source_node != self._roster.local_name:
+        if received.query.source_node != self._local_name:
             self._remove(names, now, out)
-        self._responder.respond_internal(received, FORGOTTEN + up, now, out)
+        self._queries.responder.respond_internal(received, FORGOTTEN + up, now, out)
 
     def on_prune_request(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
         """Apply the prune in a ping query's payload. Respond with FORGOTTEN, or with b"" if the member is listed.
@@ -411,19 +388,12 @@ class Forgetter:
         if not isinstance(prune, LeaveIntent) or not prune.prune:
             raise WireError(BAD_TYPE, "payload of a ping query is not a prune")
         self._receive_message(payload, received.reply_to, now, out)
-        self._responder.respond_internal(received, b"" if prune.node in self._roster.table else FORGOTTEN, now, out)
-
-    def remove_unlisted(self, name: str, ltime: int, now: float, out: list[Effect]) -> None:
-        """Apply a prune with this Lamport time to a departed member that the roster does not list. Ignore others."""
-        if self._roster.departures.is_unlisted(name):
-            self._roster.prune_departed(name, ltime, now, out)
-            self._remove_from_snapshot(name)
+        self._queries.responder.respond_internal(received, b"" if prune.node in self._table else FORGOTTEN, now, out)
 
     def _remove(self, names: list[str], now: float, out: list[Effect]) -> None:
         """Remove those of the named members that have departed, as a prune would."""
-        ltime = self._clock.increment()
-        self._clock.note_broadcast(ltime)  # All nodes advance their clocks in this way.
+        ltime = self._clocks.member.increment()
+        self._clocks.member.note_broadcast(ltime)  # All nodes advance their clocks in this way.
         for name in names:
             if name in self._roster.departures:
                 self._roster.prune_departed(name, ltime, now, out)
-                self._remove_from_snapshot(name)

@@ -8,12 +8,10 @@ the prunes in the push/pull instead.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from random import Random
 
 from gossipd.core.effects import INFO, Effect, Notice
-from gossipd.core.serf.local_node import LocalNode
 from gossipd.core.serf.members.roster import Roster
-from gossipd.core.serf.timers import Timers
+from gossipd.core.serf.shared import Component, SharedState
 
 PRUNE_AGAIN_MAX = 100
 """The number of members that are pruned again in one round. Others follow after later push/pulls."""
@@ -26,14 +24,12 @@ the same member, one of them goes first.
 """
 
 
-class MissedPrunes:
+class MissedPrunes(Component):
     """Compares the lists of peers with the members that this node has pruned."""
 
-    def __init__(self, roster: Roster, local_node: LocalNode, timers: Timers, rng: Random) -> None:
+    def __init__(self, shared: SharedState, roster: Roster) -> None:
+        super().__init__(shared)
         self._roster = roster
-        self._local_node = local_node
-        self._timers = timers
-        self._rng = rng
         self._missed: dict[str, int] = {}  # The names to prune again, with the Lamport time of the last prune.
 
     def on_peer_list(self, status_ltimes: Mapping[str, int], left: Collection[str], now: float) -> None:
@@ -57,4 +53,4 @@ class MissedPrunes:
             pruned = self._roster.pruned.get(name)
             if pruned is not None and pruned.ltime == ltime:
                 out.append(Notice(INFO, f"a node that was cut off still listed a pruned member, pruning again {name=}"))
-                self._local_node.broadcast_leave_intent(name, now, out, prune=True)
+                self._roster.broadcast_leave_intent(name, now, out, prune=True)

@@ -29,14 +29,11 @@ from gossipd.base.text import to_bytes, to_text
 from gossipd.core.addresses import Address, format_address, plain_ip, unpack_ip
 from gossipd.core.commands import QueryAnswer, QueryOutcome, StartQuery
 from gossipd.core.effects import ERROR, INFO, WARNING, Effect, NameLost, Notice
-from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.members.address_change import AddressChange
-from gossipd.core.serf.members.roster import Roster
+from gossipd.core.serf.members.members import Members
 from gossipd.core.serf.messages import decode_conflict_response, encode_conflict_response
-from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
+from gossipd.core.serf.queries.answers import ReceivedQuery
 from gossipd.core.serf.queries.sender import Queries
-from gossipd.core.serf.timers import Timers
-from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.swim.table import Member
 from gossipd.core.timers import TokenBucket
 from gossipd.core.wire.messages import Alive
@@ -97,29 +94,17 @@ class _Sighting:
     last_seen: float
 
 
-class NameConflict:
+class NameConflict(Component):
     """Holds votes on this node's name, one at a time, and votes in the conflicts of other nodes.
 
     `lost_reason` is the message that says why this node has lost its name. It is empty while the node has its name.
     """
 
-    def __init__(
-        self,
-        config: SerfConfig,
-        memberlist: Memberlist,
-        roster: Roster,
-        queries: Queries,
-        responder: Responder,
-        timers: Timers,
-        address_change: AddressChange,
-    ) -> None:
-        self._config = config
-        self._memberlist = memberlist
-        self._roster = roster
+    def __init__(self, shared: SharedState, members: Members, queries: Queries) -> None:
+        super().__init__(shared)
+        self._roster = members.roster
         self._queries = queries
-        self._responder = responder
-        self._timers = timers
-        self._address_change = address_change
+        self._address_change = members.address_change
         self._vote: _Vote | None = None  # The vote in progress.
         self._empty_votes = 0  # Consecutive votes without responses, each within LOST_COOLDOWN_S of the previous one.
         self._last_empty_vote_at = 0.0  # In monotonic seconds.
@@ -145,7 +130,7 @@ class NameConflict:
         If the name is this node's, ping that address, and start a vote if it responds. Otherwise only log the conflict.
         """
         other_address = _address_of(other.addr, other.port)
-        is_own_name = existing.name == self._memberlist.config.name
+        is_own_name = existing.name == self._local_name
         if is_own_name and other_address is not None and self._address_change.is_own_address(other_address):
             return  # This is an old record of this node itself.
         if other_address is None:
@@ -198,7 +183,7 @@ class NameConflict:
         members = self._memberlist.up_count()
         # A voter uses no relays at all if it knows too few members for the relay factor.
         relays = min(VOTE_RELAYS, members - 1) if members <= RELAYED_MEMBERS_MAX else 0
-        query = StartQuery(CONFLICT_QUERY, to_bytes(self._memberlist.config.name), relay_factor=relays)
+        query = StartQuery(CONFLICT_QUERY, to_bytes(self._local_name), relay_factor=relays)
         self._vote = vote
         try:
             self._queries.send(query, on_response, on_end, now, out)
@@ -208,7 +193,7 @@ class NameConflict:
 
     def _count_response(self, answer: QueryAnswer, vote: _Vote) -> None:
         """Add a response to the tally. Ignore it if it is invalid, or if its sender's name is not a member's."""
-        if answer.source not in self._roster.table:
+        if answer.source not in self._table:
             return
         try:
             voted_for = decode_conflict_response(answer.payload or b"")
@@ -254,9 +239,7 @@ class NameConflict:
 
     def _lose_name(self, vote: _Vote, tally: str, now: float, out: list[Effect]) -> None:
         """Record that this node has lost its name, emit `NameLost`, and start the long pause before the next vote."""
-        self.lost_reason = (
-            f"lost the name {self._memberlist.config.name!r} to {format_address(vote.other_address)}: {tally}"
-        )
+        self.lost_reason = f"lost the name {self._local_name!r} to {format_address(vote.other_address)}: {tally}"
         self._conflict_seen = False
         self._timers.set(now + LOST_COOLDOWN_S, self._end_cooldown)
         out.append(NameLost(self.lost_reason))
@@ -284,9 +267,9 @@ class NameConflict:
     def cast_vote(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
         """Respond to a conflict query with this node's record for the disputed name, unless the name is its own."""
         name = to_text(received.query.payload or b"")
-        if name == self._memberlist.config.name:
+        if name == self._local_name:
             return
-        self._responder.respond_internal(received, encode_conflict_response(self._roster.table.get(name)), now, out)
+        self._queries.responder.respond_internal(received, encode_conflict_response(self._table.get(name)), now, out)
 
 
 def _address_of(addr: bytes, port: int) -> Address | None:

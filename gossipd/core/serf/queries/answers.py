@@ -14,14 +14,13 @@ them anywhere else.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import IntEnum, auto
-from random import Random
 
 from gossipd.core.addresses import Address
 from gossipd.core.effects import DEBUG, Effect, Notice
-from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.members.roster import ALIVE, Roster
+from gossipd.core.serf.members.roster import ALIVE
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     QUERY_RESPONSE,
@@ -32,8 +31,7 @@ from gossipd.core.serf.messages import (
     encode_response,
 )
 from gossipd.core.serf.queries.internal import is_ping, may_carry_keys, sends_plaintext
-from gossipd.core.serf.timers import Timers
-from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.swim.table import Member, address_of
 from gossipd.core.timers import TokenBucket
 from gossipd.core.wire.reasons import BAD_TYPE
@@ -47,6 +45,9 @@ PACKET_GAP_S = 0.0001
 
 SPREAD_MAX_S = 5.0
 """The longest delay of an answer."""
+
+TIMEOUT_MAX_S = 3600.0
+"""Longer timeouts of queries are shortened to this."""
 
 KEPT_MAX = 1024
 """The number of queries whose answers are kept. The one that has had no new answer for the longest is dropped."""
@@ -72,12 +73,26 @@ RELAY_REFUSED = "relay refused"  # The reason under which rejected relay request
 QueryKey = tuple[int, int]
 """The Lamport time and the id of a query."""
 
+OnOwnResponse = Callable[[QueryResponse, float, list[Effect]], None]
+"""Receives the acks and responses to this node's own queries, which need no packet."""
+
 
 def spread_s(query: QueryMessage, recipients: int) -> float:
     """Return the time over which the answers of so many recipients must be spread. It is 0 if they can come at once."""
     answers = 2 if query.flags & ACK_FLAG and not is_ping(query) else 1
     packets = recipients * answers * (1 + query.relay_factor)
     return min(max(packets - PACKETS_AT_ONCE, 0) * PACKET_GAP_S, SPREAD_MAX_S)
+
+
+@dataclass(slots=True)
+class ReceivedQuery:
+    """A query that this node has received, with what it needs to respond."""
+
+    id: int  # The local id, by which `Respond` and `Decline` name the query.
+    query: QueryMessage
+    reply_to: Address | None  # The address of the query's origin, or None if it is invalid.
+    deadline: float  # In monotonic seconds.
+    responded: bool = False  # True once a handler or client has responded.
 
 
 class _Kind(IntEnum):
@@ -113,15 +128,13 @@ class _Answers:
         return self.position * (min(self.spread_s, remaining_s / 2) if remaining_s >= 0 else self.spread_s)
 
 
-class AnswerSender:
+class AnswerSender(Component):
     """Holds, sends, keeps and repeats this node's answers, and relays those of other nodes."""
 
-    def __init__(self, config: SerfConfig, memberlist: Memberlist, roster: Roster, rng: Random, timers: Timers) -> None:
-        self._config = config
-        self._memberlist = memberlist
-        self._roster = roster
-        self._rng = rng
-        self._timers = timers
+    def __init__(self, shared: SharedState, on_own_response: OnOwnResponse) -> None:
+        super().__init__(shared)
+        self._on_own_response = on_own_response
+        self._last_id = 0
         self._answers: OrderedDict[QueryKey, _Answers] = OrderedDict()  # The one with the oldest answer comes first.
         self._is_stopping = False
         self._repeat_limit = TokenBucket(REPEATS_PER_S, REPEATS_BURST)
@@ -130,6 +143,25 @@ class AnswerSender:
 
     def __contains__(self, key: QueryKey) -> bool:
         return key in self._answers
+
+    def make_received(self, query: QueryMessage, now: float) -> ReceivedQuery:
+        """Wrap a query with a new local id, the address for its responses, and a deadline that counts from `now`."""
+        self._last_id += 1
+        timeout_s = min(max(query.timeout_ns / 1e9, 0.0), TIMEOUT_MAX_S)
+        try:
+            reply_to = address_of(query.addr, query.port) if query.port else None
+        except WireError:
+            reply_to = None
+        return ReceivedQuery(self._last_id, query, reply_to, now + timeout_s)
+
+    def is_own(self, query: QueryMessage) -> bool:
+        """Return True if this node is the origin of a query."""
+        local = self._memberlist.local
+        return query.source_node == local.name and query.addr == local.addr and query.port == local.port
+
+    def fits(self, response: QueryResponse) -> bool:
+        """Return True if the encoded response is within the size limit."""
+        return len(encode_response(response)) <= self._config.query_response_bytes
 
     def open(self, query: QueryMessage, to: Address, deadline: float, spread_s: float, out: list[Effect]) -> None:
         """Prepare to answer a query at the address `to`. If too many are open, drop the one that is idle longest."""
@@ -169,9 +201,19 @@ class AnswerSender:
             answers.latest[_Kind.RESPONSE if response.result is None else _Kind.RESULT] = message
         return message
 
-    def send(self, response: QueryResponse, now: float, out: list[Effect]) -> None:
-        """Keep an answer to an open query, and send it now or after this node's delay, also through relays."""
-        key = response.ltime, response.id
+    def send(self, received: ReceivedQuery, response: QueryResponse, now: float, out: list[Effect]) -> None:
+        """Keep an answer, and send it to the query's origin now or after this node's delay, also through relays."""
+        query = received.query
+        if self.is_own(query):
+            self._on_own_response(response, now, out)
+            return
+        if received.reply_to is None:
+            out.append(Notice(DEBUG, f"not responding to an invalid address query={query.name!r}"))
+            return
+        key = query.ltime, query.id
+        if key not in self._answers:
+            # This node has restarted or received many queries since, and no longer knows the query's filters.
+            self.open(query, received.reply_to, received.deadline, spread_s(query, self._memberlist.up_count()), out)
         answers = self._answers[key]
         message = self.keep(response, now)
         if not self._may_send(answers, now, out):
@@ -228,10 +270,10 @@ class AnswerSender:
 
     def _is_member_address(self, name: str, address: Address) -> bool:
         """Return True if any member has this address. The member called `name` is tried first, to avoid a search."""
-        member = self._roster.table.get(name)
+        member = self._table.get(name)
         if member is not None and member.address == address:
             return True
-        return any(member.address == address for member in self._roster.table.values())
+        return any(member.address == address for member in self._table.values())
 
     def _transmit(self, answers: _Answers, message: bytes, out: list[Effect]) -> None:
         """Send an encoded answer to the query's origin, and also through relays if the query asks for them."""
@@ -247,7 +289,7 @@ class AnswerSender:
         Nothing is sent if the cluster is too small for that, or if the relay request would exceed the size limit.
         """
         count = answers.relay_factor
-        table = self._roster.table
+        table = self._table
         if len(table) < count + 1:
             return
         relay = encode_relay(Relay(answers.addr, answers.to[1], answers.origin, message))

@@ -25,17 +25,15 @@ The requests of all queries share one rate, at which their answers fit this node
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from math import inf
 
+from gossipd.core.commands import StartQuery
 from gossipd.core.effects import Effect
-from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.messages import ACK_FLAG, NO_BROADCAST_FLAG, QueryMessage, encode_query
 from gossipd.core.serf.queries.filters import NO_NODE, encode_filters
 from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, may_carry_keys, sends_plaintext
-from gossipd.core.serf.timers import Timers
-from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.serf.shared import Component, SharedState
 
 QUIET_S = 0.6
 """The requests begin when no further member has answered for so long. Running scripts have been reported by then."""
@@ -64,7 +62,8 @@ BATCH_PAUSE_S = 0.016
 """The requests of all queries leave in batches of this size with this pause, which makes 2,000 a second."""
 
 _DOUBLINGS_MAX = 16  # These take any pause beyond RETRY_MAX_S.
-_REMINDER_BIT = 1 << 31  # Ids have 32 bits on the wire, and those of queries use only 31.
+ID_BITS = 31  # Ids have 32 bits on the wire, and those of queries use only so many.
+_REMINDER_BIT = 1 << ID_BITS
 
 
 def reminder_for(query: QueryMessage) -> QueryMessage:
@@ -94,18 +93,17 @@ def reminded_id(query: QueryMessage) -> int | None:
     return query.id % _REMINDER_BIT if query.filters == [NO_NODE] else None
 
 
-@dataclass(slots=True)
-class _FollowUp:
-    """The requests for one query. The dictionaries are keyed by member name, and the times are monotonic seconds."""
+@dataclass(slots=True, eq=False)
+class SentQuery:
+    """A query of this node, and the requests for it. Dictionaries are by member name, and times are monotonic."""
 
-    query: QueryMessage
-    awaited: Mapping[str, None]  # The members whose last answer is missing. The query's owner keeps it up to date.
+    query: QueryMessage  # Of a split query, the part that all members share.
+    request: StartQuery
+    awaited: dict[str, None]  # The members whose last answer is missing. sender.py keeps it up to date.
     started: float
-    deadline: float
-    waits_for_scripts: bool  # True if running scripts extend the query beyond its deadline.
-    copies_until: float
-    last_newcomer_at: float  # When a member last answered for the first time.
+    deadline: float  # Running scripts extend the query beyond it, unless the request has its own timeout.
     is_split: bool
+    last_newcomer_at: float = -inf  # When a member last answered for the first time.
     has_begun: bool = False
     heard: dict[str, None] = field(default_factory=dict)  # The recipients that have sent anything.
     unanswered: dict[str, int] = field(default_factory=dict)  # The number of requests since the last answer.
@@ -127,7 +125,15 @@ class _FollowUp:
         if self.is_split:
             return self.started
         quiet_s = min(QUIET_S, self.timeout_s / 4)
-        return min(self.last_newcomer_at + quiet_s, self.started + self.timeout_s / 2)
+        return min(max(self.last_newcomer_at, self.started) + quiet_s, self.started + self.timeout_s / 2)
+
+    @property
+    def copies_until(self) -> float:
+        """The time of the last copies. A query that is resumed after this node's restart is never copied."""
+        may_copy = self.query.flags & ACK_FLAG or self.query.name.startswith(INTERNAL_PREFIX)
+        if not may_copy or self.request.resumes is not None:
+            return -inf
+        return self.started + min(COPY_FRACTION * self.timeout_s, COPY_MAX_S)
 
     def next_request_at(self, unanswered: int, now: float) -> float:
         """Return when to ask a member again that has not answered so many requests in a row, the last of them now."""
@@ -137,78 +143,53 @@ class _FollowUp:
         return min(due, last_call) if now < last_call else due
 
 
-class Repeater:
-    """Schedules and sends the requests for this node's running queries, which it knows by their Lamport times."""
+class Repeater(Component):
+    """Schedules and sends the requests for this node's running queries."""
 
-    def __init__(self, memberlist: Memberlist, roster: Roster, timers: Timers) -> None:
-        self._memberlist = memberlist
-        self._roster = roster
-        self._timers = timers
-        self._follow_ups: dict[int, _FollowUp] = {}
-        self._turns: OrderedDict[int, _FollowUp] = OrderedDict()  # Those with a queue. The first sends the next batch.
+    def __init__(self, shared: SharedState) -> None:
+        super().__init__(shared)
+        self._turns: OrderedDict[SentQuery, None] = OrderedDict()  # Those with a queue. The first sends the next batch.
         self._next_batch_at = -inf
 
-    def start(
-        self,
-        query: QueryMessage,
-        awaited: Mapping[str, None],
-        deadline: float,
-        now: float,
-        *,
-        waits_for_scripts: bool,
-        is_resumed: bool,
-        is_split: bool,
-    ) -> None:
-        """Ask the members in `awaited` for as long as they are in it, until `stop` is called.
+    def start(self, sent: SentQuery) -> None:
+        """Ask the awaited members of a query for as long as they are awaited, until `stop` is called."""
+        self._timers.set(sent.begins_at, self._queue_due, sent)
 
-        A query that `is_resumed` after this node's restart is never copied. For one that `is_split`, `query` is the
-        part that all members share.
-        """
-        may_copy = not is_resumed and (query.flags & ACK_FLAG or query.name.startswith(INTERNAL_PREFIX))
-        copies_until = now + min(COPY_FRACTION * (deadline - now), COPY_MAX_S) if may_copy else -inf
-        follow_up = _FollowUp(query, awaited, now, deadline, waits_for_scripts, copies_until, now, is_split)
-        self._follow_ups[query.ltime] = follow_up
-        self._timers.set(follow_up.begins_at, self._queue_due, query.ltime)
-
-    def stop(self, ltime: int) -> None:
+    def stop(self, sent: SentQuery) -> None:
         """Send no more requests for a query."""
-        self._follow_ups.pop(ltime, None)
-        self._turns.pop(ltime, None)
-        self._timers.cancel(self._queue_due, ltime)
+        self._turns.pop(sent, None)
+        self._timers.cancel(self._queue_due, sent)
 
-    def on_answer(self, ltime: int, name: str, now: float, *, scripts_run: bool) -> None:
+    def on_answer(self, sent: SentQuery, name: str, now: float, *, scripts_run: bool) -> None:
         """Note an answer of a member that was awaited until now. If it still is, put off the next request to it."""
-        follow_up = self._follow_ups.get(ltime)
-        if follow_up is None:
+        if name not in sent.heard:
+            sent.heard[name] = None
+            sent.last_newcomer_at = now
+        if name not in sent.awaited:
             return
-        if name not in follow_up.heard:
-            follow_up.heard[name] = None
-            follow_up.last_newcomer_at = now
-        if name not in follow_up.awaited:
-            return
-        follow_up.unanswered.pop(name, None)
-        pause_s = REPORT_OVERDUE_S if scripts_run else min((now - follow_up.started) / 2, PATIENCE_MAX_S)
-        if now < follow_up.deadline and not (scripts_run and follow_up.waits_for_scripts):
-            pause_s = min(pause_s, (follow_up.deadline - now) / 2)
-        due = follow_up.not_before[name] = now + max(pause_s, follow_up.retry_s)
-        if follow_up.has_begun and ltime not in self._turns and due < self._timers.deadline(self._queue_due, ltime):
-            self._timers.set(due, self._queue_due, ltime)
+        sent.unanswered.pop(name, None)
+        pause_s = REPORT_OVERDUE_S if scripts_run else min((now - sent.started) / 2, PATIENCE_MAX_S)
+        is_extended = scripts_run and sent.request.timeout_s <= 0  # The query then outlasts its deadline.
+        if now < sent.deadline and not is_extended:
+            pause_s = min(pause_s, (sent.deadline - now) / 2)
+        due = sent.not_before[name] = now + max(pause_s, sent.retry_s)
+        if sent.has_begun and sent not in self._turns and due < self._timers.deadline(self._queue_due, sent):
+            self._timers.set(due, self._queue_due, sent)
 
-    def _queue_due(self, ltime: int, now: float, out: list[Effect]) -> None:
+    def _queue_due(self, sent: SentQuery, now: float, out: list[Effect]) -> None:
         """Queue a request to each member of a query that is due. If none is, look again when the first one will be."""
-        follow_up = self._follow_ups[ltime]
-        if not follow_up.has_begun and now < follow_up.begins_at:
-            self._timers.set(follow_up.begins_at, self._queue_due, ltime)
+        if not sent.has_begun and now < sent.begins_at:
+            self._timers.set(sent.begins_at, self._queue_due, sent)
             return
-        follow_up.has_begun = True
-        not_before = follow_up.not_before
-        follow_up.queue.extend(name for name in follow_up.awaited if not_before.get(name, now) <= now)
-        if follow_up.queue:
-            self._turns[ltime] = follow_up
+        sent.has_begun = True
+        not_before = sent.not_before
+        sent.queue.extend(name for name in sent.awaited if not_before.get(name, now) <= now)
+        if sent.queue:
+            self._turns[sent] = None
             self._timers.set(max(now, self._next_batch_at), self._send_batch)
-        elif follow_up.awaited:
-            first_due = min(not_before[name] for name in follow_up.awaited)
-            self._timers.set(max(first_due, now + follow_up.retry_s), self._queue_due, ltime)
+        elif sent.awaited:
+            first_due = min(not_before[name] for name in sent.awaited)
+            self._timers.set(max(first_due, now + sent.retry_s), self._queue_due, sent)
 
     def _send_batch(self, now: float, out: list[Effect]) -> None:
         """Send the next batch of queued requests. The queries take turns."""
@@ -217,41 +198,41 @@ class Repeater:
             self._timers.set(self._next_batch_at, self._send_batch)
         room = BATCH_SIZE
         while room and self._turns:
-            ltime, follow_up = next(iter(self._turns.items()))
-            self._turns.move_to_end(ltime)
-            room -= self._send_queued(follow_up, room, now, out)
-            if not follow_up.queue:
-                del self._turns[ltime]
-                self._timers.set(now + follow_up.retry_s, self._queue_due, ltime)
+            sent = next(iter(self._turns))
+            self._turns.move_to_end(sent)
+            room -= self._send_queued(sent, room, now, out)
+            if not sent.queue:
+                del self._turns[sent]
+                self._timers.set(now + sent.retry_s, self._queue_due, sent)
 
-    def _send_queued(self, follow_up: _FollowUp, limit: int, now: float, out: list[Effect]) -> int:
+    def _send_queued(self, sent: SentQuery, limit: int, now: float, out: list[Effect]) -> int:
         """Send up to `limit` of a query's queued requests, and return their number."""
-        reminder = encode_query(reminder_for(follow_up.query))
-        copy = self._copy(follow_up, now)
-        shared_copy = encode_query(copy) if copy and not follow_up.is_split else None
-        sent = 0
-        while follow_up.queue and sent < limit:
-            name = follow_up.queue.popleft()
-            if name not in follow_up.awaited or follow_up.not_before.get(name, now) > now:
+        reminder = encode_query(reminder_for(sent.query))
+        copy = self._copy(sent, now)
+        shared_copy = encode_query(copy) if copy and not sent.is_split else None
+        count = 0
+        while sent.queue and count < limit:
+            name = sent.queue.popleft()
+            if name not in sent.awaited or sent.not_before.get(name, now) > now:
                 continue  # It has answered while it was in the queue.
-            member = self._roster.table.get(name)
+            member = self._table.get(name)
             if member is self._memberlist.local:
-                follow_up.not_before[name] = inf
+                sent.not_before[name] = inf
                 continue
-            unanswered = follow_up.unanswered[name] = follow_up.unanswered.get(name, 0) + 1
-            follow_up.not_before[name] = follow_up.next_request_at(unanswered, now)
+            unanswered = sent.unanswered[name] = sent.unanswered.get(name, 0) + 1
+            sent.not_before[name] = sent.next_request_at(unanswered, now)
             if member is not None and member.is_up:  # After a restart, this node may not have found the member yet.
                 message = reminder
-                if copy and name not in follow_up.heard:
-                    message = shared_copy or encode_query(addressed_to(copy, name, now - follow_up.started))
+                if copy and name not in sent.heard:
+                    message = shared_copy or encode_query(addressed_to(copy, name, now - sent.started))
                 self._memberlist.send_user(member.address, message, out)
-                sent += 1
-        return sent
+                count += 1
+        return count
 
-    def _copy(self, follow_up: _FollowUp, now: float) -> QueryMessage | None:
+    def _copy(self, sent: SentQuery, now: float) -> QueryMessage | None:
         """Return a copy of the query for now, or None if it must not be copied any longer."""
-        query = follow_up.query
-        if now > follow_up.copies_until or (may_carry_keys(query) and sends_plaintext(self._memberlist.config)):
+        query = sent.query
+        if now > sent.copies_until or (may_carry_keys(query) and sends_plaintext(self._memberlist.config)):
             return None
-        remaining_ns = int((follow_up.deadline - now) * 1e9)
+        remaining_ns = int((sent.deadline - now) * 1e9)
         return replace(query, flags=query.flags | NO_BROADCAST_FLAG, timeout_ns=remaining_ns)

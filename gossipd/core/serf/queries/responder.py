@@ -4,39 +4,32 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
-from dataclasses import dataclass, replace
 from math import inf
-from random import Random
 
-from gossipd.core.addresses import Address
 from gossipd.core.effects import DEBUG, INFO, Effect, Emit, Notice
 from gossipd.core.events import QueryEvent
-from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.lamport import DedupBuffer, LamportClock
+from gossipd.core.serf.blobs.blobs import Blobs
+from gossipd.core.serf.blobs.bodies import BodyFetcher
+from gossipd.core.serf.lamport import DedupBuffer
 from gossipd.core.serf.local_node import LocalNode
-from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.messages import (
     ACK_FLAG,
     NO_BROADCAST_FLAG,
     QueryMessage,
     QueryResponse,
-    encode_query,
     encode_response,
 )
-from gossipd.core.serf.queries.answers import AnswerSender, spread_s
+from gossipd.core.serf.queries.answers import AnswerSender, OnOwnResponse, ReceivedQuery, spread_s
 from gossipd.core.serf.queries.filters import Filters
 from gossipd.core.serf.queries.internal import INTERNAL_PREFIX, is_ping
 from gossipd.core.serf.queries.repeats import COPY_MAX_S, reminded_id
-from gossipd.core.serf.snapshot import Snapshot
+from gossipd.core.serf.queries.results import ScriptReports, report_token
+from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.serf.tags import decode_tags
-from gossipd.core.serf.timers import Timers
-from gossipd.core.swim.memberlist import Memberlist
-from gossipd.core.swim.table import address_of
 from gossipd.core.timers import TokenBucket
-from gossipd.errors import CommandError, WireError
+from gossipd.errors import CommandError
 
 PENDING_MAX = 4096  # The number of received queries that are kept. Those with a response are dropped first.
-TIMEOUT_MAX_S = 3600.0  # Longer timeouts of queries are shortened to this.
 SAMPLE_SIZE = 32  # The number of members from which a node estimates how many pass a query's tag filters.
 SAMPLES_PER_S = 2.0  # The rate limit for such estimates. Beyond it, a node assumes that all members pass.
 SAMPLES_BURST = 10.0
@@ -50,88 +43,45 @@ FILTER_STEPS_BURST = 125_000.0
 TRANSIT_MAX_S = 1.0  # The longest time for which a packet is assumed to travel.
 USUAL_WAIT_S = 0.1  # A query may wait this long to be read even if its timeout is shorter, as on any busy node.
 
+OnInternalQuery = Callable[[ReceivedQuery, float, list[Effect]], None]
+"""Handles one of Serf's internal queries."""
+
 
 def just_arrived() -> float:
     """Return 0, the waiting time of a message whose time of arrival is not known."""
     return 0.0
 
 
-def report_token(query: QueryMessage) -> bytes:
-    """Return the token with which this query's scripts are reported, or b"" if the query asks for no results.
-
-    The token is the encoded query without its content and filters, so it stays valid after a restart (see results.py).
-    """
-    if not query.results:
-        return b""
-    return encode_query(replace(query, payload=None, filters=None, body=b"", age_ms=0))
-
-
-def _always_may_respond(query: QueryEvent) -> bool:
-    """Return True. By default, a node assumes that any query may get a response."""
-    return True
-
-
-@dataclass(slots=True)
-class ReceivedQuery:
-    """A query that this node has received, with what it needs to respond."""
-
-    id: int  # The local id, by which `Respond` and `Decline` name the query.
-    query: QueryMessage
-    reply_to: Address | None  # The address of the query's origin, or None if it is invalid.
-    deadline: float  # In monotonic seconds.
-    responded: bool = False  # True once a handler or client has responded.
-
-
-class Responder:
+class Responder(Component):
     """Receives queries, and passes this node's acks and responses to `answers`.
 
-    `on_own_response` receives the acks and responses to this node's own queries, which need no packet.
-    `on_internal_query` handles Serf's internal queries. `reports_scripts` returns True if this node is reporting on
-    scripts for a query, so that their result will follow a response. `on_query_with_body` takes the queries whose
-    payload has to be fetched before their event is emitted.
+    `reports` tells the senders about scripts, and `bodies` fetches the payloads that did not fit a packet.
 
     The attribute `may_respond` decides whether any handler or client may respond to a query. If not, the ack says so.
     If the attribute `runs_scripts` is set and returns True, the ack says that a result will follow. Otherwise a node
     that dies right after starting a script would look like one of Serf's agents, which never send results.
-    By default it returns True, and `Node.set_responder_check` replaces it.
+    `Node.set_responder_check` sets both.
     """
 
     def __init__(
         self,
-        config: SerfConfig,
-        memberlist: Memberlist,
-        roster: Roster,
-        clock: LamportClock,
-        rng: Random,
-        timers: Timers,
+        shared: SharedState,
         local_node: LocalNode,
-        snapshot: Snapshot,
-        answers: AnswerSender,
-        *,
-        on_own_response: Callable[[QueryResponse, float, list[Effect]], None],
-        on_internal_query: Callable[[ReceivedQuery, float, list[Effect]], None],
-        on_query_with_body: Callable[[QueryMessage, QueryEvent, float, list[Effect]], None],
-        reports_scripts: Callable[[QueryMessage], bool],
+        blobs: Blobs,
+        on_own_response: OnOwnResponse,
+        on_internal_query: OnInternalQuery,
     ) -> None:
-        self._config = config
-        self._memberlist = memberlist
-        self._roster = roster
-        self._rng = rng
-        self._timers = timers
+        super().__init__(shared)
+        self.answers = AnswerSender(shared, on_own_response)
+        self.reports = ScriptReports(shared, self.answers, blobs)
+        self.bodies = BodyFetcher(shared, self.reports, blobs, self.will_run_scripts)
         self._local_node = local_node
-        self._snapshot = snapshot
-        self._answers = answers
-        self._clock = clock
-        self._on_own_response = on_own_response
         self._on_internal_query = on_internal_query
-        self._on_query_with_body = on_query_with_body
-        self._reports_scripts = reports_scripts
-        self.may_respond: Callable[[QueryEvent], bool] = _always_may_respond
+        self.may_respond: Callable[[QueryEvent], bool] = lambda query: True
         self.runs_scripts: Callable[[QueryEvent], bool] | None = None
-        self.recent: DedupBuffer[int] = DedupBuffer(clock)  # The keys are the ids that the senders chose.
+        self.recent: DedupBuffer[int] = DedupBuffer(shared.clocks.query)  # The keys are the ids that the senders chose.
         # The users' queries that have not expired, by local id. When there are too many, the first one is dropped.
         self._pending: OrderedDict[int, ReceivedQuery] = OrderedDict()
-        self._last_id = 0
         # Until `_young_until`, a copy may belong to a query that is older than this process. The last two attributes
         # are the time of the last push/pull in that period, and the query clock after it.
         self._started_at = -inf
@@ -161,8 +111,8 @@ class Responder:
         if query.flags & NO_BROADCAST_FLAG:
             reminded = reminded_id(query)
             key = query.ltime, query.id if reminded is None else reminded
-            if reminded is not None or key in self._answers:
-                self._answers.repeat(key, now, out)
+            if reminded is not None or key in self.answers:
+                self.answers.repeat(key, now, out)
                 return False
             if self._may_precede_start(query, now):
                 return False
@@ -185,7 +135,7 @@ class Responder:
         """
         if now < self._young_until:
             self._synced_at = now
-            self._synced_ltime = self._clock.time
+            self._synced_ltime = self._clocks.query.time
 
     def _may_precede_start(self, query: QueryMessage, now: float) -> bool:
         """Return True if a query may be older than this process, so that the previous one may have run its scripts.
@@ -197,7 +147,7 @@ class Responder:
         if query.ltime < self._synced_ltime:
             return True
         # The clock proves nothing about an origin that the last push/pull did not know.
-        origin = self._roster.table.get(query.source_node)
+        origin = self._table.get(query.source_node)
         return now < self._young_until and (origin is None or origin.since > self._synced_at)
 
     def _passes_filters(self, query: QueryMessage, now: float, out: list[Effect]) -> bool:
@@ -206,7 +156,7 @@ class Responder:
         if filters.has_expressions and not self._filter_steps.take(now):
             out.append(Notice(DEBUG, f"query ignored: rate limit for tag filters reached name={query.name!r}"))
             return False
-        matches = filters.match(self._memberlist.config.name, self._local_node.published_tags)
+        matches = filters.match(self._local_name, self._local_node.published_tags)
         self._filter_steps.spend(filters.work_done)
         return matches
 
@@ -214,9 +164,9 @@ class Responder:
         """Acknowledge a query for this node, then route it if it is internal, and emit it as an event otherwise."""
         if query.body and query.name.startswith(INTERNAL_PREFIX):
             return  # No node sends such a query.
-        received = self.make_received(query, now)
-        if received.reply_to is not None and not self._is_own(query):
-            self._answers.open(query, received.reply_to, received.deadline, self._spread_s(query, now), out)
+        received = self.answers.make_received(query, now)
+        if received.reply_to is not None and not self.answers.is_own(query):
+            self.answers.open(query, received.reply_to, received.deadline, self._spread_s(query, now), out)
         if query.name.startswith(INTERNAL_PREFIX):
             # A ping that asks for something gets a response instead (see forget.py, rolling.py and silencer.py).
             if not (is_ping(query) and (query.payload or query.rolling or query.forget or query.silence)):
@@ -240,7 +190,7 @@ class Responder:
             # An ack with neither flag would mean that this node has taken the query for a ping.
             self._ack(received, now, out, no_answer=not running, running=running)
             if running:
-                self._on_query_with_body(query, event, now, out)
+                self.bodies.receive(query, event, now, out)
         else:
             self._ack(received, now, out, no_answer=not self.may_respond(event), running=running)
             out.append(Emit(event))
@@ -272,22 +222,12 @@ class Responder:
         With `no_answer`, the ack says that no response will follow, and with `running` that scripts are starting.
         """
         query = received.query
-        name = self._memberlist.config.name
+        name = self._local_name
         ack = QueryResponse(query.ltime, query.id, name, ACK_FLAG, no_answer=no_answer, running=running)
         if query.flags & ACK_FLAG:
-            self.send(received, ack, now, out)
-        elif (query.ltime, query.id) in self._answers:
-            self._answers.keep(ack, now)
-
-    def make_received(self, query: QueryMessage, now: float) -> ReceivedQuery:
-        """Wrap a query with a new local id, the address for its responses, and a deadline that counts from `now`."""
-        self._last_id += 1
-        timeout_s = min(max(query.timeout_ns / 1e9, 0.0), TIMEOUT_MAX_S)
-        try:
-            reply_to = address_of(query.addr, query.port) if query.port else None
-        except WireError:
-            reply_to = None
-        return ReceivedQuery(self._last_id, query, reply_to, now + timeout_s)
+            self.answers.send(received, ack, now, out)
+        elif (query.ltime, query.id) in self.answers:
+            self.answers.keep(ack, now)
 
     def _add_pending(self, received: ReceivedQuery, now: float) -> None:
         """Keep a query until its deadline so that users can respond. Drop another query if there are too many."""
@@ -327,17 +267,18 @@ class Responder:
     def _send_payload(self, received: ReceivedQuery, payload: bytes | None, now: float, out: list[Effect]) -> None:
         """Build and send a response with this payload. Raise CommandError if it is too large, late or not the first."""
         query = received.query
-        response = QueryResponse(query.ltime, query.id, self._memberlist.config.name, payload=payload or None)
-        response.running = query.results and self._reports_scripts(query)
-        if not self.fits(response):
+        response = QueryResponse(query.ltime, query.id, self._local_name, payload=payload or None)
+        response.running = query.results and self.reports.is_reporting(query)
+        if not self.answers.fits(response):
             raise CommandError(
-                f"response exceeds limit of {self.response_bytes} bytes", f"{len(encode_response(response))} bytes"
+                f"response exceeds limit of {self._config.query_response_bytes} bytes",
+                f"{len(encode_response(response))} bytes",
             )
         if received.responded:
             raise CommandError("response already sent")
         if now > received.deadline:
             raise CommandError("response is past the deadline")
-        self.send(received, response, now, out)
+        self.answers.send(received, response, now, out)
 
     def decline(self, id: int, now: float, out: list[Effect]) -> None:
         """Send a second ack for the query with this local id, which says that no response will follow.
@@ -347,31 +288,3 @@ class Responder:
         received = self._pending.get(id)
         if received is not None and not received.responded and now <= received.deadline:
             self._ack(received, now, out, no_answer=True)
-
-    @property
-    def response_bytes(self) -> int:
-        """The size limit for an encoded response."""
-        return self._config.query_response_bytes
-
-    def fits(self, response: QueryResponse) -> bool:
-        """Return True if the encoded response is within the size limit."""
-        return len(encode_response(response)) <= self.response_bytes
-
-    def send(self, received: ReceivedQuery, response: QueryResponse, now: float, out: list[Effect]) -> None:
-        """Send an answer to the query's origin, unless its address is invalid."""
-        query = received.query
-        if self._is_own(query):
-            self._on_own_response(response, now, out)
-        elif received.reply_to is None:
-            out.append(Notice(DEBUG, f"not responding to an invalid address query={query.name!r}"))
-        else:
-            if (query.ltime, query.id) not in self._answers:
-                # This node has restarted or received many queries since, and no longer knows the query's filters.
-                spread = spread_s(query, self._memberlist.up_count())
-                self._answers.open(query, received.reply_to, received.deadline, spread, out)
-            self._answers.send(response, now, out)
-
-    def _is_own(self, query: QueryMessage) -> bool:
-        """Return True if this node is the origin of a query."""
-        local = self._memberlist.local
-        return query.source_node == local.name and query.addr == local.addr and query.port == local.port

@@ -16,9 +16,9 @@ from gossipd.core.commands import Report, ScriptResult
 from gossipd.core.effects import Effect
 from gossipd.core.serf.blobs.blobs import Blobs
 from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX
-from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, QueryResponse, decode
-from gossipd.core.serf.queries.responder import ReceivedQuery, Responder, report_token
-from gossipd.core.serf.timers import Timers
+from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, QueryResponse, decode, encode_query
+from gossipd.core.serf.queries.answers import AnswerSender, ReceivedQuery
+from gossipd.core.serf.shared import Component, SharedState
 from gossipd.errors import CommandError, WireError
 
 RUNNING_PAUSES_S = (0.5, 1.0, 2.0, 4.0)
@@ -43,6 +43,16 @@ PACKET_OUTPUT_BYTES_MAX = 8192
 """The most output in a final message, as in Serf. The limit on responses may be set higher than a datagram allows."""
 
 
+def report_token(query: QueryMessage) -> bytes:
+    """Return the token with which this query's scripts are reported, or b"" if the query asks for no results.
+
+    The token is the encoded query without its content and filters, so it stays valid after a restart.
+    """
+    if not query.results:
+        return b""
+    return encode_query(replace(query, payload=None, filters=None, body=b"", age_ms=0))
+
+
 @dataclass(slots=True)
 class _LatestReport:
     """The report that is being sent repeatedly for one query."""
@@ -52,14 +62,13 @@ class _LatestReport:
     pauses_s: Iterator[float]  # The pauses before the remaining copies.
 
 
-class ScriptReports:
-    """Sends and repeats the reports about scripts. `local_name` is this node's name."""
+class ScriptReports(Component):
+    """Sends and repeats the reports about scripts."""
 
-    def __init__(self, local_name: str, responder: Responder, blobs: Blobs, timers: Timers) -> None:
+    def __init__(self, shared: SharedState, answers: AnswerSender, blobs: Blobs) -> None:
+        super().__init__(shared)
         self._blobs = blobs
-        self._local_name = local_name
-        self._responder = responder
-        self._timers = timers
+        self._answers = answers
         self._latest: dict[bytes, _LatestReport] = {}  # By the query's token.
 
     def is_reporting(self, query: QueryMessage) -> bool:
@@ -78,7 +87,7 @@ class ScriptReports:
         if not isinstance(query, QueryMessage):
             raise CommandError("invalid query token")
         response = QueryResponse(query.ltime, query.id, self._local_name)
-        received = self._responder.make_received(query, now)
+        received = self._answers.make_received(query, now)
         if report.result is None:
             response.flags = ACK_FLAG
             response.running = True
@@ -110,7 +119,7 @@ class ScriptReports:
         def fits(output: bytes) -> bool:
             if len(output) > PACKET_OUTPUT_BYTES_MAX:
                 return False
-            return self._responder.fits(replace(response, payload=output or None))
+            return self._answers.fits(replace(response, payload=output or None))
 
         output = report.output
         if not fits(output):
@@ -132,7 +141,7 @@ class ScriptReports:
         overhead = OVERHEAD_BYTES + len(to_bytes(self._local_name + query.source_node))
         if query.relay_factor:
             overhead += REFERENCE_FIELD_BYTES
-        return min(max(self._responder.response_bytes - overhead, 0), PACKET_OUTPUT_BYTES_MAX)
+        return min(max(self._config.query_response_bytes - overhead, 0), PACKET_OUTPUT_BYTES_MAX)
 
     def _send_latest(self, token: bytes, now: float, out: list[Effect]) -> None:
         """Send the latest report for the query with this token, and schedule the next copy if one remains."""
@@ -142,4 +151,4 @@ class ScriptReports:
             del self._latest[token]
         else:
             self._timers.set(now + pause_s, self._send_latest, token)
-        self._responder.send(latest.received, latest.response, now, out)
+        self._answers.send(latest.received, latest.response, now, out)

@@ -15,7 +15,7 @@ from gossipd.base.text import to_bytes
 from gossipd.core.commands import AnnounceRollingRun, QueryAnswer, QueryOutcome, RollingRun, StartQuery
 from gossipd.core.effects import Effect, Reply
 from gossipd.core.serf.messages import PING
-from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
+from gossipd.core.serf.queries.answers import ReceivedQuery
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.wire.codec import pack, take_truncated_text, take_uint, unpack_map
 from gossipd.errors import CommandError, WireError
@@ -39,9 +39,8 @@ class _OwnRun:
 class RollingRuns:
     """Runs the commands `AnnounceRollingRun` and `EndRollingRun`, and responds to the searches of all nodes."""
 
-    def __init__(self, queries: Queries, responder: Responder) -> None:
+    def __init__(self, queries: Queries) -> None:
         self._queries = queries
-        self._responder = responder
         self._own: dict[Hashable, _OwnRun] = {}  # By client, oldest first.
 
     def announce(self, command: AnnounceRollingRun, id: int, now: float, out: list[Effect]) -> None:
@@ -71,7 +70,7 @@ class RollingRuns:
         """Respond to a search with this node's oldest run of that query, or without a payload if it has none."""
         run = next((run for run in self._own.values() if run.name == received.query.rolling), None)
         payload = b"" if run is None else pack({"AgeMs": int((now - run.announced_at) * 1000), "Label": run.label})
-        self._responder.respond_internal(received, payload, now, out)
+        self._queries.responder.respond_internal(received, payload, now, out)
 
 
 def _decode_run(node: str, payload: bytes) -> RollingRun | None:

@@ -9,18 +9,17 @@ return from a partition without any push/pull, so a few of the nodes that see it
 from __future__ import annotations
 
 from dataclasses import replace
-from random import Random
 
 from gossipd.base.text import format_duration, to_bytes
 from gossipd.core.commands import AddSilence, EndSilence, QueryAnswer, QueryOutcome, SilenceOutcome, StartQuery
 from gossipd.core.effects import INFO, Effect, Notice, Reply
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.messages import PING
-from gossipd.core.serf.queries.responder import ReceivedQuery, Responder
+from gossipd.core.serf.queries.answers import ReceivedQuery
 from gossipd.core.serf.queries.sender import Queries
+from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.serf.silences.codec import ID_DIGITS, decode_silence, encode_silence
 from gossipd.core.serf.silences.table import Silences
-from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member, Status
 from gossipd.core.timers import TokenBucket
 from gossipd.core.wire.codec import NAME_MAX
@@ -37,24 +36,14 @@ SYNCS_AT_ONCE = 8
 """One node's rate limit for those. The periodic push/pulls make up for what it omits."""
 
 
-class Silencer:
+class Silencer(Component):
     """Runs the commands `AddSilence` and `EndSilence`, and responds to the requests of all nodes."""
 
-    def __init__(
-        self,
-        silences: Silences,
-        memberlist: Memberlist,
-        roster: Roster,
-        queries: Queries,
-        responder: Responder,
-        rng: Random,
-    ) -> None:
+    def __init__(self, shared: SharedState, silences: Silences, roster: Roster, queries: Queries) -> None:
+        super().__init__(shared)
         self._silences = silences
-        self._memberlist = memberlist
         self._roster = roster
         self._queries = queries
-        self._responder = responder
-        self._rng = rng
         self._syncs = TokenBucket(SYNCS_PER_S, SYNCS_AT_ONCE)
         self._own_ids: list[str] = []  # The silences that this process has created.
 
@@ -128,7 +117,7 @@ class Silencer:
             f"reason={silence.reason!r} from={received.query.source_node!r}"
         )
         out.append(Notice(INFO, text))
-        self._responder.respond_internal(received, STORED if self._silences.get(silence.id) else b"", now, out)
+        self._queries.responder.respond_internal(received, STORED if self._silences.get(silence.id) else b"", now, out)
 
 
 def _validate(command: AddSilence) -> None:

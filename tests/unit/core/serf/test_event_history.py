@@ -83,7 +83,7 @@ def test_no_event_runs_again_after_a_restart_however_many_there_were(count, expe
 
 def test_the_latest_waiting_events_survive_a_restart_and_get_the_clusters_time():
     bench = SerfBench()
-    bench.serf._may_have_cluster = lambda: True
+    bench.serf.events._may_have_cluster = lambda: True
     for number in range(UNSENT_MAX + 1):
         bench.run_command(SendEvent("deploy", b"\n%d" % number))
     assert len(bench.events()) == UNSENT_MAX + 1 and bench.drain_broadcasts() == []

@@ -30,6 +30,7 @@ from gossipd.core.serf.messages import (
 )
 from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.serf import Serf
+from gossipd.core.serf.shared import SharedState
 from gossipd.core.serf.update_rate import UPDATES_BURST
 from gossipd.core.wire.reasons import BAD_TYPE, PLAINTEXT_REFUSED
 from gossipd.core.wire.secure import Keyring
@@ -55,12 +56,9 @@ def test_a_node_does_not_start_with_another_protocol_than_it_advertises():
     memberlist = SerfBench(protocol=5).memberlist
     with pytest.raises(ConfigError, match="protocol 4 differs"):
         Serf(
-            SerfConfig(protocol=4),
-            memberlist,
-            Random(1),
+            SharedState(SerfConfig(protocol=4), memberlist, Random(1), RestoredState()),
             Keyring(),
             save_nothing,
-            RestoredState(),
             save_nothing,
             float,
             bool,
@@ -199,18 +197,22 @@ def test_an_ack_gives_a_member_a_coordinate_and_a_round_trip_until_it_is_reaped(
     bench.out.clear()
     version = bench.serf.roster.version
     bench.serf.on_ping_complete(member, 0.02, encode_coordinate(ORIGIN), bench.now, bench.out)
-    assert (member.rtt_s, bench.serf.coordinates.get("a"), bench.serf.roster.version) == (0.02, ORIGIN, version)
+    assert (member.rtt_s, bench.serf.members.coordinates.get("a"), bench.serf.roster.version) == (0.02, ORIGIN, version)
     bench.serf.on_ping_complete(member, 0.5, b"\x02", bench.now, bench.out)
     assert [(one.reason, one.source) for one in bench.take_effects(Rejected)] == [(BAD_TYPE, member.address)]
     bench.member_goes_down("a")
     bench.receive_message(encode_leave(LeaveIntent(5, "a", prune=True)))
-    assert (member.rtt_s, bench.serf.coordinates.get("a")) == (None, None)
+    assert (member.rtt_s, bench.serf.members.coordinates.get("a")) == (None, None)
 
 
 def test_a_node_without_coordinates_sends_keeps_and_counts_none():
     bench = SerfBench(coordinates=False)
     bench.serf.on_ping_complete(bench.member_joins("a"), 0.02, encode_coordinate(ORIGIN), bench.now, bench.out)
-    assert (bench.serf.ack_payload(), bench.serf.coordinates.get("me"), bench.serf.coordinates.get("a")) == (
+    assert (
+        bench.serf.ack_payload(),
+        bench.serf.members.coordinates.get("me"),
+        bench.serf.members.coordinates.get("a"),
+    ) == (
         b"",
         None,
         None,

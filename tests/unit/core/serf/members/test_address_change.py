@@ -95,7 +95,7 @@ def test_a_leave_ends_a_handover_at_any_step_and_none_follows(bench: MovedNode, 
     bench.run_command(Leave())
     assert bench.timeline(2.0) == []
     bench.reported(FORMER)
-    bench.serf.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
+    bench.serf.members.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
     assert bench.timeline(2.0) == []
 
 
@@ -120,14 +120,14 @@ def test_a_running_node_that_moves_hands_its_name_over_and_then_looks_for_old_re
     bench.timeline(20.0)
     bench.events()
     for _ in range(2):  # The second move changes nothing.
-        bench.serf.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
+        bench.serf.members.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
     syncs = [(delay_s, "sync with 127.0.47.2") for delay_s in (1.0, 6.0, 11.0)]
     assert sorted(bench.timeline(20.0)) == sorted(handover(OURS, "10.0.1.1") + syncs)
     assert bench.take_summaries() == ["member-update:me/alive"]
 
 
 def test_a_former_address_is_pinged_at_the_start() -> None:
-    assert not MovedNode().serf.address_change.is_own_address((FORMER, 7946))  # A namesake has responded.
+    assert not MovedNode().serf.members.address_change.is_own_address((FORMER, 7946))  # A namesake has responded.
 
 
 @pytest.mark.parametrize(("port", "search_at"), [(7946, inf), (7947, 101.0)])
@@ -205,16 +205,16 @@ def test_members_that_invent_old_records_do_not_make_it_leave_all_the_time(bench
 
 def test_only_the_last_addresses_are_remembered(bench: MovedNode) -> None:
     for number in range(FORMER_MAX + 1):
-        bench.serf.move_to(bytes([10, 0, 1, number]), 7946, bench.now, bench.out)
-    assert not bench.serf.address_change.is_own_address(
+        bench.serf.members.move_to(bytes([10, 0, 1, number]), 7946, bench.now, bench.out)
+    assert not bench.serf.members.address_change.is_own_address(
         (FORMER, 7946)
-    ) and not bench.serf.address_change.is_own_address((OURS, 7946))
-    assert bench.serf.address_change.is_own_address(("10.0.1.0", 7946))
+    ) and not bench.serf.members.address_change.is_own_address((OURS, 7946))
+    assert bench.serf.members.address_change.is_own_address(("10.0.1.0", 7946))
 
 
 def test_an_address_that_it_had_without_members_is_pinged_before_a_report_counts(bench: MovedNode) -> None:
     """A copied machine boots without network, with the address of the original in its snapshot."""
-    bench.serf.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
+    bench.serf.members.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
     bench.memberlist.acks_pings = True
     bench.reported(OURS)
     assert bench.count_leaves() == 0
@@ -222,7 +222,7 @@ def test_an_address_that_it_had_without_members_is_pinged_before_a_report_counts
 
 def test_queries_ask_for_responses_to_the_new_address(bench: MovedNode) -> None:
     bench.member_joins("peer")
-    bench.serf.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
+    bench.serf.members.move_to(bytes([10, 0, 1, 1]), 7946, bench.now, bench.out)
     bench.run_command(StartQuery("load"))
     (query,) = [message for message in map(decode, bench.drain_broadcasts()) if isinstance(message, QueryMessage)]
     assert query.addr == bytes([10, 0, 1, 1])
@@ -289,7 +289,7 @@ def test_after_a_restart_an_old_record_counts_only_when_all_pings_have_gone_unan
 def test_an_address_that_it_has_just_given_up_among_members_needs_no_ping(after_s: float, leaves: int) -> None:
     bench = MovedNode()  # Every ping is acknowledged.
     bench.member_joins("peer")
-    bench.serf.move_to(pack_ip(OURS), 7000, bench.now, bench.out)
+    bench.serf.members.move_to(pack_ip(OURS), 7000, bench.now, bench.out)
     assert bench.memberlist.own == [Alive(0, "me", pack_ip(OURS), 7946, bench.serf.node_meta(), VERSIONS)]
     bench.timeline(after_s)
     bench.reported(OURS)
@@ -299,8 +299,8 @@ def test_an_address_that_it_has_just_given_up_among_members_needs_no_ping(after_
 
 def test_an_address_that_it_has_had_twice_is_remembered_from_the_second_time(bench: MovedNode) -> None:
     for number in (0, 1, 0, *range(2, 18)):
-        bench.serf.move_to(bytes([10, 0, 1, number]), 7946, bench.now, bench.out)
-    is_own = bench.serf.address_change.is_own_address
+        bench.serf.members.move_to(bytes([10, 0, 1, number]), 7946, bench.now, bench.out)
+    is_own = bench.serf.members.address_change.is_own_address
     assert [number for number in range(18) if not is_own((f"10.0.1.{number}", 7946))] == [1]
 
 
@@ -316,7 +316,7 @@ def test_an_old_record_waits_for_the_pings_to_its_own_address(monkeypatch):
     pings = []
     monkeypatch.setattr(FakeMemberlist, "ping", lambda self, name, to, done, now, out: pings.append((to[0], done)))
     node = MovedNode()
-    node.serf.move_to(bytes([10, 0, 1, 1]), 7946, node.now, node.out)
+    node.serf.members.move_to(bytes([10, 0, 1, 1]), 7946, node.now, node.out)
     node.memberlist.own.clear()
     node.reported(OURS)
 
@@ -344,7 +344,7 @@ def test_all_old_names_leave_but_not_those_of_other_nodes_on_the_same_host():
     [(True, False, INVITED_S - 1, 1), (True, False, INVITED_S, 0), (True, True, 0, 0), (False, False, 0, 0)],
 )
 def test_a_new_invitee_takes_over_only_a_failed_and_silent_member(bench, is_dead, responds, after_s, leaves):
-    bench.serf.address_change.on_invited(bench.now)
+    bench.serf.members.address_change.on_invited(bench.now)
     bench.run_until(bench.now + after_s)
     bench.memberlist.acks_pings = responds
     bench.serf.on_old_record(Alive(7, "me", pack_ip("10.0.0.8"), 7946, b"", VERSIONS), bench.now, bench.out, is_dead)

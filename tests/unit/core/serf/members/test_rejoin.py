@@ -136,12 +136,12 @@ def test_members_reaped_while_unreachable_are_tried_for_days_and_those_that_left
 def test_the_searched_addresses_are_those_of_members_not_yet_found_with_their_last_failures():
     bench = make_bench()
     tried = finish_join(bench)
-    searched = bench.serf.rejoiner.searched_addresses()
+    searched = bench.serf.members.rejoiner.searched_addresses()
     assert {address: failure is not None for address, failure in searched.items()} == {
         address: address == tried for address in (A, B, C)
     }
     bench.member_joins("b")
-    assert list(bench.serf.rejoiner.searched_addresses()) == [A, C]
+    assert list(bench.serf.members.rejoiner.searched_addresses()) == [A, C]
 
 
 def test_a_node_that_is_alone_forgets_no_member():
@@ -219,22 +219,22 @@ def test_only_some_of_very_many_are_pinged_at_once():
 def test_an_address_from_elsewhere_is_tried_while_no_member_is_alive_there():
     bench, seed = SerfBench(), AddressSource("joined seed=x", pause_max_s=20.0)
     member = bench.member_joins("a")
-    bench.serf.rejoiner.offer(seed, [member.address, B], bench.now, bench.out, delay_s=20.0)
+    bench.serf.members.rejoiner.offer(seed, [member.address, B], bench.now, bench.out, delay_s=20.0)
     assert attempts_within(bench, 19.0) == []
-    assert {*attempts_within(bench, 60.0)} == {B} == {*bench.serf.rejoiner.vacant_addresses(seed)}
+    assert {*attempts_within(bench, 60.0)} == {B} == {*bench.serf.members.rejoiner.vacant_addresses(seed)}
     assert (
         seed.addresses[B].last_failure.cause.kind is FailureKind.REFUSED
         and seed.addresses[B].failures == seed.failures > 3
     )
-    assert 15.0 < bench.serf.rejoiner.next_attempt_at(seed) - bench.now + 20.0 < 45.0
-    bench.serf.rejoiner.offer(seed, [], bench.now, bench.out)
+    assert 15.0 < bench.serf.members.rejoiner.next_attempt_at(seed) - bench.now + 20.0 < 45.0
+    bench.serf.members.rejoiner.offer(seed, [], bench.now, bench.out)
     assert attempts_within(bench, 60.0) == []
-    assert seed not in bench.serf.rejoiner._sources  # noqa: SLF001
+    assert seed not in bench.serf.members.rejoiner._sources  # noqa: SLF001
 
 
 def test_the_first_contact_is_a_join_with_an_intent():
     bench, seed = SerfBench(), AddressSource("joined seed=x")
-    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(seed, [B], bench.now, bench.out)
     bench.run_until(bench.now)
     bench.member_joins("b")
     finish_join(bench, 1)
@@ -245,7 +245,7 @@ def test_the_first_contact_is_a_join_with_an_intent():
 def test_an_address_whose_node_is_not_listed_there_is_tried_once_more():
     bench, seed = SerfBench(), AddressSource("joined seed=x")
     bench.member_joins("a")
-    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(seed, [B], bench.now, bench.out)
     bench.run_until(bench.now)
     for next_attempt in B, None:
         finish_join(bench, 1)
@@ -258,26 +258,28 @@ def test_an_address_whose_node_is_not_listed_there_is_tried_once_more():
 
 def test_a_translated_address_counts_as_occupied_until_a_member_departs():
     bench, seed = SerfBench(), AddressSource("joined seed=x")
-    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(seed, [B], bench.now, bench.out)
     bench.run_until(bench.now)
     finish_join(bench, 1)
     assert seed.addresses[
         B
-    ].last_failure.cause.kind is FailureKind.ONLY_THIS_NODE and bench.serf.rejoiner.vacant_addresses(seed) == [B]
+    ].last_failure.cause.kind is FailureKind.ONLY_THIS_NODE and bench.serf.members.rejoiner.vacant_addresses(seed) == [
+        B
+    ]
     bench.member_joins("a")
     bench.run_until(bench.now + 1.0)
     finish_join(bench, 1)
-    assert bench.serf.rejoiner.vacant_addresses(seed) == []
+    assert bench.serf.members.rejoiner.vacant_addresses(seed) == []
     bench.member_updates("a", {"v": "2"})
-    assert bench.serf.rejoiner.vacant_addresses(seed) == []
+    assert bench.serf.members.rejoiner.vacant_addresses(seed) == []
     bench.member_goes_down("a")
-    assert bench.serf.rejoiner.vacant_addresses(seed) == [B]
+    assert bench.serf.members.rejoiner.vacant_addresses(seed) == [B]
     bench.member_joins("a")
     bench.run_until(bench.now + FIRST_PAUSE_S)
     finish_join(bench, 1)
-    assert bench.serf.rejoiner.vacant_addresses(seed) == []
+    assert bench.serf.members.rejoiner.vacant_addresses(seed) == []
     bench.member_goes_down("a")
-    assert bench.serf.rejoiner.vacant_addresses(seed) == [B]
+    assert bench.serf.members.rejoiner.vacant_addresses(seed) == [B]
 
 
 # another cluster
@@ -334,16 +336,16 @@ def test_a_successful_attempt_clears_the_failures_of_its_address_and_source():
     bench = SerfBench()
     seed = AddressSource("joined seed=x")
     bench.member_joins("a")
-    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(seed, [B], bench.now, bench.out)
     attempts_within(bench, 2.0)
     assert seed.addresses[B].failures > 0
-    bench.run_until(bench.serf.rejoiner.next_attempt_at(seed))
+    bench.run_until(bench.serf.members.rejoiner.next_attempt_at(seed))
     finish_join(bench, 1)
     assert (seed.addresses[B].failures, seed.addresses[B].last_failure, seed.failures) == (0, None, 0)
 
 
 def fail_next_attempt(bench: SerfBench, source: AddressSource) -> None:
-    bench.run_until(bench.serf.rejoiner.next_attempt_at(source))
+    bench.run_until(bench.serf.members.rejoiner.next_attempt_at(source))
     finish_join(bench)
 
 
@@ -353,7 +355,7 @@ def test_a_source_with_a_failure_text_warns_at_its_third_failure_and_then_keeps_
     bench, seed = SerfBench(), AddressSource("joined seed=x", failure_text)
     if not is_alone:
         bench.member_joins("a")
-    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(seed, [B], bench.now, bench.out)
     levels = []
     for _ in range(4):
         fail_next_attempt(bench, seed)
@@ -372,7 +374,7 @@ def test_only_a_node_that_is_alone_warns_of_known_members_that_it_cannot_reach(i
 
 def test_an_attempt_that_never_ends_is_replaced_after_twice_the_stream_timeout():
     bench, seed = SerfBench(), AddressSource("joined seed=x", pause_max_s=1.0)
-    rejoiner = bench.serf.rejoiner
+    rejoiner = bench.serf.members.rejoiner
     rejoiner.offer(seed, [B], bench.now, bench.out)
     bench.run_until(bench.now)
     rejoiner.offer(seed, [B], bench.now, bench.out)  # This starts no second attempt.
@@ -384,10 +386,10 @@ def test_an_attempt_that_never_ends_is_replaced_after_twice_the_stream_timeout()
 
 def test_the_back_off_starts_over_when_this_node_moves_or_finds_company_or_nothing_is_vacant():
     bench, seed = SerfBench(), AddressSource("joined seed=x")
-    rejoiner = bench.serf.rejoiner
+    rejoiner = bench.serf.members.rejoiner
     rejoiner.offer(seed, [B], bench.now, bench.out)
     fail_next_attempt(bench, seed)
-    bench.serf.move_to(bytes([127, 0, 48, 1]), 7946, bench.now, bench.out)
+    bench.serf.members.move_to(bytes([127, 0, 48, 1]), 7946, bench.now, bench.out)
     assert (seed.failures, rejoiner.next_attempt_at(seed), rejoiner.has_met_member) == (0, bench.now, False)
     fail_next_attempt(bench, seed)
     bench.member_joins("a")
@@ -406,12 +408,12 @@ def test_the_back_off_starts_over_when_this_node_moves_or_finds_company_or_nothi
 def test_offering_addresses_again_keeps_their_history_and_the_time_of_the_next_ping():
     bench, seed, other = SerfBench(), AddressSource("joined seed=x"), AddressSource("discovered")
     started = bench.now
-    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(seed, [B], bench.now, bench.out)
     fail_next_attempt(bench, seed)
     bench.run_until(started + PING_PAUSE_S - 0.1)
     for source in (seed, other):
-        bench.serf.rejoiner.offer(source, [B], bench.now, bench.out, delay_s=5.0)
-    assert bench.serf.rejoiner.searched_addresses()[B].cause.kind is FailureKind.REFUSED
+        bench.serf.members.rejoiner.offer(source, [B], bench.now, bench.out, delay_s=5.0)
+    assert bench.serf.members.rejoiner.searched_addresses()[B].cause.kind is FailureKind.REFUSED
     assert bench.memberlist.pinged == []
     bench.run_until(started + PING_PAUSE_S)
     assert len(bench.memberlist.pinged) == 1
@@ -429,7 +431,7 @@ def test_members_share_the_search_for_known_members_after_a_while_but_not_that_f
     bench, seed = make_bench(now=5000.0, reconnect_interval_s=1.0), AddressSource("joined seed=x", pause_max_s=1.0)
     for name in ("a", "b", *(f"n{number}" for number in range(17))):
         bench.member_joins(name)
-    bench.serf.rejoiner.offer(seed, [A], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(seed, [A], bench.now, bench.out)
     tried = []
     for _ in range(2):
         for _ in range(40):
@@ -444,8 +446,8 @@ def test_members_share_the_search_for_known_members_after_a_while_but_not_that_f
 
 def test_a_source_can_exclude_its_addresses_from_the_pings():
     bench = SerfBench()
-    bench.serf.rejoiner.offer(AddressSource("joined seed=x"), [A], bench.now, bench.out)
-    bench.serf.rejoiner.offer(AddressSource("discovered", pinged=False), [B], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(AddressSource("joined seed=x"), [A], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(AddressSource("discovered", pinged=False), [B], bench.now, bench.out)
     bench.run_until(bench.now + PING_PAUSE_S)
     assert [addresses for addresses, _ in bench.memberlist.pinged] == [[A]]
 
@@ -469,8 +471,8 @@ def test_only_a_first_contact_sends_an_intent_and_skips_earlier_events(has_met_m
         bench.member_joins("a")
         bench.events()
     if wants_replay:
-        bench.serf.rejoiner.replay = True
-    bench.serf.rejoiner.offer(AddressSource("joined seed=x"), [B], bench.now, bench.out)
+        bench.serf.members.rejoiner.replay = True
+    bench.serf.members.rejoiner.offer(AddressSource("joined seed=x"), [B], bench.now, bench.out)
     bench.run_until(bench.now)
     state = PushPullState(1, {}, [], 8, 1, [EventSlot(7, [("deploy", None)])])
     bench.serf.merge_remote_state(encode_push_pull(state), True, bench.now, bench.out)
@@ -481,18 +483,20 @@ def test_only_a_first_contact_sends_an_intent_and_skips_earlier_events(has_met_m
 def test_a_member_of_the_snapshot_that_is_reported_as_failed_has_not_been_met():
     bench = make_bench()
     bench.serf.missed_departures.report(bench.now, bench.out)
-    assert bench.status("a") == "failed" and not bench.serf.rejoiner.has_met_member
+    assert bench.status("a") == "failed" and not bench.serf.members.rejoiner.has_met_member
 
 
 @pytest.mark.parametrize(("pause_max_s", "longest_s"), [(30.0, 30.0), (3600.0, 256.0)])
 def test_the_pause_doubles_ten_times_at_most_and_varies_by_a_fifth(pause_max_s, longest_s):
     bench, seed = SerfBench(), AddressSource("joined seed=x", pause_max_s=pause_max_s)
     bench.member_joins("a")
-    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(seed, [B], bench.now, bench.out)
     factors = []
     for failures in range(1, 61):
         fail_next_attempt(bench, seed)
-        factors.append((bench.serf.rejoiner.next_attempt_at(seed) - bench.now) / min(0.25 * 2**failures, longest_s))
+        factors.append(
+            (bench.serf.members.rejoiner.next_attempt_at(seed) - bench.now) / min(0.25 * 2**failures, longest_s)
+        )
     assert 0.8 <= min(factors) < 0.85 and 1.15 < max(factors) <= 1.2
 
 
@@ -522,13 +526,13 @@ def test_the_first_ping_follows_the_failure_of_the_last_peer_after_a_short_pause
 def test_a_member_that_leaves_makes_a_translated_address_vacant_too():
     bench, seed = SerfBench(), AddressSource("joined seed=x")
     bench.member_joins("a")
-    bench.serf.rejoiner.offer(seed, [B], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(seed, [B], bench.now, bench.out)
     bench.run_until(bench.now)
     finish_join(bench, 1)
     bench.receive_message(encode_leave(LeaveIntent(3, "a")))
-    assert bench.serf.rejoiner.searched_addresses() == {}
+    assert bench.serf.members.rejoiner.searched_addresses() == {}
     bench.member_goes_down("a")
-    assert bench.serf.rejoiner.searched_addresses() == {B: None}
+    assert bench.serf.members.rejoiner.searched_addresses() == {B: None}
 
 
 def test_a_node_whose_peers_are_all_leaving_shares_the_search_with_none_of_them():
@@ -555,8 +559,8 @@ def test_the_attempts_that_a_node_leaves_to_others_lengthen_its_pauses_too():
 
 def test_the_failures_at_all_addresses_of_a_source_add_up_to_a_warning_that_counts_the_vacant_ones():
     bench, seed = SerfBench(), AddressSource("joined seed=x", "cannot join seed=x")
-    bench.serf.rejoiner.offer(seed, [bench.member_joins("a").address, B, C], bench.now, bench.out)
+    bench.serf.members.rejoiner.offer(seed, [bench.member_joins("a").address, B, C], bench.now, bench.out)
     for _ in range(3):
         fail_next_attempt(bench, seed)
     assert [text.partition(" error=")[0] for text in notices(bench, WARNING)] == ["cannot join seed=x missing=2"]
-    assert bench.serf.rejoiner.next_attempt_at(seed) - bench.now == pytest.approx(2.0, abs=0.4)
+    assert bench.serf.members.rejoiner.next_attempt_at(seed) - bench.now == pytest.approx(2.0, abs=0.4)

@@ -12,8 +12,9 @@ import pytest
 from gossipd.core.commands import Leave
 from gossipd.core.events import MemberEvent
 from gossipd.core.serf.lamport import ADOPTED_JUMP_MAX, ADOPTED_MAX, JUMP_MAX, LEAD_MAX, LTIME_LIMIT, LamportClock
-from gossipd.core.serf.members import roster
-from gossipd.core.serf.members.roster import LEAVING_MAX_S, STATUS_TIME_BYTES
+from gossipd.core.serf.members import reaping, roster
+from gossipd.core.serf.members.reaping import STATUS_TIME_BYTES
+from gossipd.core.serf.members.roster import LEAVING_MAX_S
 from gossipd.core.serf.messages import (
     MEMBERS_MAX,
     JoinIntent,
@@ -65,7 +66,7 @@ def test_the_oldest_departed_members_are_removed_so_that_the_state_fits_a_push_p
 
 
 def test_a_full_table_makes_room_by_removing_the_member_that_departed_first(monkeypatch):
-    monkeypatch.setattr("gossipd.core.serf.members.roster.MEMBERS_MAX", 4)
+    monkeypatch.setattr("gossipd.core.serf.members.reaping.MEMBERS_MAX", 4)
     bench = SerfBench()
     for name in "abc":
         bench.member_joins(name)
@@ -81,7 +82,7 @@ def test_a_full_table_makes_room_by_removing_the_member_that_departed_first(monk
 
 
 def test_the_size_of_the_names_limits_the_table_too_also_for_members_of_the_snapshot(monkeypatch):
-    monkeypatch.setattr(roster, "NAMES_BYTES_MAX", NAME_MAX + 3 * (2 + STATUS_TIME_BYTES))
+    monkeypatch.setattr(reaping, "NAMES_BYTES_MAX", NAME_MAX + 3 * (2 + STATUS_TIME_BYTES))
     bench = SerfBench()
     for name in ("n1", "n2", "n3", "n4"):
         bench.member_joins(name)
@@ -181,7 +182,7 @@ def test_a_leaving_node_does_not_prune_itself():
 
 
 def test_the_prune_of_a_member_that_is_not_listed_expires_too(monkeypatch):
-    monkeypatch.setattr("gossipd.core.serf.members.roster.MISSING_KEPT_S", 1.0)
+    monkeypatch.setattr("gossipd.core.serf.members.reaping.MISSING_KEPT_S", 1.0)
     bench = SerfBench(reconnect_timeout_s=10.0, tombstone_timeout_s=10.0)
     bench.serf.roster.prune_departed("a", 5, bench.now, bench.out)
     bench.run_until(bench.now + 15.0)
@@ -241,7 +242,7 @@ def test_the_tombstone_timeout_of_a_failed_member_counts_from_its_forced_leave()
 def test_a_prune_is_remembered_while_others_may_report_the_member(
     monkeypatch, reconnect_timeout_s, tombstone_timeout_s
 ):
-    monkeypatch.setattr("gossipd.core.serf.members.roster.MISSING_KEPT_S", 50.0)
+    monkeypatch.setattr("gossipd.core.serf.members.reaping.MISSING_KEPT_S", 50.0)
     bench = SerfBench(
         reconnect_timeout_s=reconnect_timeout_s, tombstone_timeout_s=tombstone_timeout_s, reap_interval_s=1.0
     )
