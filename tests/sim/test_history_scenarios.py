@@ -66,7 +66,7 @@ def searching_again():
     record = Snapshot.record_member
 
     def record_member(self, kind, name, address, meta, expected_back, time):
-        record(self, kind, name, address, meta, expected_back or name in self._stopped, time)
+        record(self, kind, name, address, meta, expected_back or name in self._state.stopped, time)
 
     return [(Snapshot, "record_member", record_member), (Rejoiner, "_has_expired", nothing)]
 

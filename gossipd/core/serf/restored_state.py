@@ -24,7 +24,7 @@ class DepartureTime:
 
 @dataclass(slots=True)
 class RestoredState:
-    """The content of a parsed snapshot. The dictionaries are keyed by member name."""
+    """The content of a snapshot. The dictionaries are keyed by member name."""
 
     alive: dict[str, str] = field(default_factory=dict)  # Addresses, as "host:port".
     failed: dict[str, str] = field(default_factory=dict)  # Addresses, also of members that stopped for a while.
@@ -65,6 +65,37 @@ class RestoredState:
             stops={name: stop._replace(ltime=min(stop.ltime, clock)) for name, stop in self.stops.items()},
             pruned={name: replace(prune, ltime=min(prune.ltime, clock)) for name, prune in self.pruned.items()},
         )
+
+    def copy(self) -> RestoredState:
+        """Return a copy with dictionaries of its own."""
+        return replace(
+            self,
+            alive=dict(self.alive),
+            failed=dict(self.failed),
+            left=dict(self.left),
+            tags=dict(self.tags),
+            stopped=dict(self.stopped),
+            times=dict(self.times),
+            status_ltimes=dict(self.status_ltimes),
+            stops=dict(self.stops),
+            pruned=dict(self.pruned),
+            silences=dict(self.silences),
+        )
+
+    def lists(self, name: str) -> bool:
+        """Return True if the snapshot has an address for this member."""
+        return name in self.alive or name in self.failed or name in self.left
+
+    def drop_departure(self, name: str) -> None:
+        """Discard that a member has left for good, and the times and the kind of its departure."""
+        for entries in (self.left, self.times, self.status_ltimes, self.stops):
+            entries.pop(name, None)
+
+    def drop(self, name: str) -> None:
+        """Discard all about a member, except a prune."""
+        self.drop_departure(name)
+        for entries in (self.alive, self.failed, self.tags, self.stopped):
+            entries.pop(name, None)
 
     def is_from_other_cluster(self, cluster: str) -> bool:
         """Return True if the snapshot's cluster and `cluster` both have a name, and the names differ."""

@@ -56,6 +56,7 @@ LTIME_BITS = 64  # Larger Lamport times are invalid.
 LTIME_DIGITS_MAX = 20  # The length of the largest valid time.
 LINE_BYTES_MAX = 65536  # Longer lines are ignored. Valid lines are far shorter.
 MEMBERS_MAX = 65536  # The default limit for the number of members that are restored.
+QUOTED_BYTES_MAX = 100  # How much of an invalid line a warning shows.
 
 # The keywords at the start of the lines
 _ALIVE = b"alive: "
@@ -109,14 +110,10 @@ class SnapshotParser:
         self._rejoin_after_leave = rejoin_after_leave
         self._members_max = members_max
         self._restored = RestoredState()
-        # These correspond to the fields of RestoredState, and are decoded only at the end.
-        self._alive: dict[bytes, bytes] = {}
-        self._failed: dict[bytes, bytes] = {}
-        self._tags: dict[bytes, bytes] = {}
-        self._stopped: dict[bytes, bytes] = {}
+        # The hexadecimal metadata by name. It is decoded at the end, for the members that are still listed.
+        self._tags: dict[str, bytes] = {}
+        self._stopped: dict[str, bytes] = {}
         self._has_clock = False
-        self._left: dict[bytes, bytes] = {}
-        self._times: dict[bytes, DepartureTime] = {}
         self._partial_line = b""
         self._skipping_line = False  # True while the rest of an overlong line is discarded.
         self._skipped_members = 0  # The number of lines that were ignored because of `members_max`.
@@ -141,10 +138,6 @@ class SnapshotParser:
         restored = self._restored
         if self._skipped_members:
             restored.warn(f"more than {self._members_max} members, {self._skipped_members} lines ignored")
-        restored.alive = {to_text(name): to_text(address) for name, address in self._alive.items()}
-        restored.failed = {to_text(name): to_text(address) for name, address in self._failed.items()}
-        restored.left = {to_text(name): to_text(address) for name, address in self._left.items()}
-        restored.times = {to_text(name): time for name, time in self._times.items()}
         restored.tags = self._decode_metadata(self._tags)
         restored.stopped = self._decode_metadata(self._stopped)
         restored.ends_in_newline = not self._partial_line and not self._skipping_line
@@ -153,24 +146,24 @@ class SnapshotParser:
             restored.is_damaged = True
         return restored
 
-    def _decode_metadata(self, hex_by_name: dict[bytes, bytes]) -> dict[str, bytes]:
+    def _decode_metadata(self, hex_by_name: dict[str, bytes]) -> dict[str, bytes]:
         """Decode the hexadecimal metadata of the members that are still listed. Skip invalid values."""
         decoded = {}
         for name, digits in hex_by_name.items():
-            if self._is_listed(name):
+            if self._restored.lists(name):
                 with suppress(ValueError):
-                    decoded[to_text(name)] = bytes.fromhex(digits.decode("ascii", "replace"))
+                    decoded[name] = bytes.fromhex(digits.decode("ascii", "replace"))
         return decoded
 
     def _parse_line(self, line: bytes) -> None:
         """Apply one complete line, given without its newline, to the state so far."""
         restored = self._restored
         if line.startswith(_ALIVE):
-            self._parse_member(line, _ALIVE, into=self._alive, out_of=self._failed)
+            self._parse_member(line, _ALIVE, into=restored.alive, out_of=restored.failed)
         elif line.startswith(_NOT_ALIVE):
-            name = line.removeprefix(_NOT_ALIVE)
-            self._alive.pop(name, None)
-            self._failed.pop(name, None)
+            name = to_text(line.removeprefix(_NOT_ALIVE))
+            restored.alive.pop(name, None)
+            restored.failed.pop(name, None)
             self._drop_departure(name)
         elif line.startswith(_CLOCK):
             restored.clock = self._parse_clock(line, _CLOCK, restored.clock)
@@ -183,7 +176,7 @@ class SnapshotParser:
         elif line.startswith(_QUERY_CLOCK):
             restored.query_clock = self._parse_clock(line, _QUERY_CLOCK, restored.query_clock)
         elif line.startswith(_FAILED):
-            self._parse_member(line, _FAILED, into=self._failed, out_of=self._alive)
+            self._parse_member(line, _FAILED, into=restored.failed, out_of=restored.alive)
         elif line.startswith(_LEFT):
             self._parse_left(line)
         elif line.startswith(_SINCE):
@@ -204,24 +197,25 @@ class SnapshotParser:
             restored.invited = True
         elif line == _LEAVE:
             self._apply_leave()
-        elif (fields := _STATUS_LINE.fullmatch(line)) and self._is_listed(fields[1]):
+        elif (fields := _STATUS_LINE.fullmatch(line)) and restored.lists(to_text(fields[1])):
             restored.status_ltimes[to_text(fields[1])] = int(fields[2])
-        elif (fields := _STOP_LINE.fullmatch(line)) and self._is_listed(fields[1]):
+        elif (fields := _STOP_LINE.fullmatch(line)) and restored.lists(to_text(fields[1])):
             restored.stops[to_text(fields[1])] = Stop.decode(fields[2])
         elif (fields := _PRUNED_LINE.fullmatch(line)) and len(restored.pruned) < PRUNED_MAX:
-            name = bytes.fromhex(fields[1].decode())
-            restored.pruned[to_text(name)] = Prune(int(fields[3]), float(fields[2]) - self._wall_offset_s)
+            name = to_text(bytes.fromhex(fields[1].decode()))
+            restored.pruned[name] = Prune(int(fields[3]), float(fields[2]) - self._wall_offset_s)
         elif not line.startswith(_SKIPPED):
             self._note_damage("unrecognized snapshot line", line)
 
     def _note_damage(self, description: str, line: bytes) -> None:
         if line.strip():  # A blank line has replaced nothing.
             self._restored.is_damaged = True
-        self._restored.warn(f"{description}: {line[:100]!r}")
+        self._restored.warn(f"{description}: {line[:QUOTED_BYTES_MAX]!r}")
 
-    def _parse_member(self, line: bytes, keyword: bytes, into: dict[bytes, bytes], out_of: dict[bytes, bytes]) -> None:
+    def _parse_member(self, line: bytes, keyword: bytes, into: dict[str, str], out_of: dict[str, str]) -> None:
         """Parse a line with a name and an address. Store the member in `into`, and remove it from `out_of`."""
-        name, space, address = line[len(keyword) :].rpartition(b" ")
+        raw_name, space, address = line[len(keyword) :].rpartition(b" ")
+        name = to_text(raw_name)
         if address != address.rstrip():  # An editor has changed the line ends, which makes the address unusable.
             self._restored.is_damaged = True
         self._drop_departure(name)  # Serf appends its lines to those of gossipd.
@@ -229,23 +223,21 @@ class SnapshotParser:
             self._note_damage("snapshot line without address", line)
         elif len(line) > LINE_BYTES_MAX:
             self._note_damage("snapshot line too long", line)
-        elif name in into:
-            into[name] = address
-        elif out_of.pop(name, None) is not None or len(into) + len(out_of) < self._members_max:
-            into[name] = address
+        elif name in into or out_of.pop(name, None) is not None or len(into) + len(out_of) < self._members_max:
+            into[name] = to_text(address)
         else:
             self._skipped_members += 1
 
     def _parse_left(self, line: bytes) -> None:
         """Parse the line of a member that left. These have their own limit, so they displace no other member."""
-        if not self._is_listed(line.removeprefix(_LEFT).rpartition(b" ")[0]):
-            self._parse_member(line, _LEFT, into=self._left, out_of={})
+        if not self._restored.lists(to_text(line.removeprefix(_LEFT).rpartition(b" ")[0])):
+            self._parse_member(line, _LEFT, into=self._restored.left, out_of={})
 
     def _parse_time(self, line: bytes) -> None:
         """Store the time of a departure. Skip invalid values, and members that have not departed."""
         fields = _SINCE_FIELDS.fullmatch(line.removeprefix(_SINCE))
-        if fields and (fields[1] in self._failed or fields[1] in self._left):
-            self._times[fields[1]] = DepartureTime(float(fields[2]) - self._wall_offset_s, int(fields[3]))
+        if fields and ((name := to_text(fields[1])) in self._restored.failed or name in self._restored.left):
+            self._restored.times[name] = DepartureTime(float(fields[2]) - self._wall_offset_s, int(fields[3]))
 
     def _parse_event_history(self, line: bytes) -> None:
         """Parse a line about user events. An invalid one discards the history, so that no event runs again."""
@@ -275,21 +267,15 @@ class SnapshotParser:
                 return
         self._restored.warn("invalid snapshot line about a silence")
 
-    def _drop_departure(self, name: bytes) -> None:
-        self._left.pop(name, None)
-        self._times.pop(name, None)
-        self._restored.status_ltimes.pop(to_text(name), None)
-        self._restored.stops.pop(to_text(name), None)
-        self._restored.pruned.pop(to_text(name), None)
+    def _drop_departure(self, name: str) -> None:
+        self._restored.drop_departure(name)
+        self._restored.pruned.pop(name, None)
 
-    def _is_listed(self, name: bytes) -> bool:
-        return name in self._alive or name in self._failed or name in self._left
-
-    def _parse_metadata(self, text: bytes, into: dict[bytes, bytes]) -> None:
+    def _parse_metadata(self, text: bytes, into: dict[str, bytes]) -> None:
         """Store the digits of "NAME HEX" in `into`. Names that are not listed are skipped, which bounds the memory."""
         name, _, digits = text.rpartition(b" ")
-        if self._is_listed(name):
-            into[name] = digits
+        if self._restored.lists(to_text(name)):
+            into[to_text(name)] = digits
 
     def _parse_clock(self, line: bytes, keyword: bytes, previous: int) -> int:
         """Return the Lamport time in a clock line. If it is invalid, add a warning and return `previous`."""
@@ -308,22 +294,14 @@ class SnapshotParser:
         if restored.invited:
             restored.cluster = ""
             restored.invited = False
-        self._clear()
+        self._restored.clear()
 
     def _apply_cluster(self, name: str) -> None:
         """Set the cluster's name. If it replaces another name, discard the members and clocks read so far."""
         if self._restored.is_from_other_cluster(name):
-            self._clear()
+            self._restored.clear()
         self._restored.cluster = name
         self._restored.invited = False
-
-    def _clear(self) -> None:
-        """Discard the members and clocks read so far."""
-        self._alive.clear()
-        self._failed.clear()
-        self._left.clear()
-        self._times.clear()
-        self._restored.clear()
 
 
 def is_single_line(name: str) -> bool:

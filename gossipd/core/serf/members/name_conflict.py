@@ -24,6 +24,7 @@ node's next alive message starts a new vote.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 
 from gossipd.base.text import to_bytes, to_text
 from gossipd.core.addresses import Address, format_address, plain_ip, unpack_ip
@@ -105,7 +106,7 @@ class NameConflict(Component):
         self._roster = members.roster
         self._queries = queries
         self._address_change = members.address_change
-        self._vote: _Vote | None = None  # The vote in progress.
+        self._is_voting = False
         self._empty_votes = 0  # Consecutive votes without responses, each within LOST_COOLDOWN_S of the previous one.
         self._last_empty_vote_at = 0.0  # In monotonic seconds.
         self._conflict_seen = False  # True if another node has claimed our name since the last lost vote.
@@ -148,13 +149,13 @@ class NameConflict(Component):
         if (
             other_address is None
             or not self._config.resolve_name_conflicts
-            or self._vote is not None
+            or self._is_voting
             or self._timers.is_set(self._end_cooldown)
         ):
             return
 
         def on_ping_done(acked: bool, now: float, out: list[Effect]) -> None:
-            if acked and self._vote is None:
+            if acked and not self._is_voting:
                 text = f"node name conflicts with another node name={existing.name!r} other={other_text}"
                 out.append(Notice(ERROR, text))
                 self._start_vote(_Vote(other_address), now, out)
@@ -172,26 +173,18 @@ class NameConflict(Component):
 
     def _start_vote(self, vote: _Vote, now: float, out: list[Effect]) -> None:
         """Ask all members which address they have for this node's name. Log an error if the query cannot be sent."""
-
-        def on_response(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
-            self._count_response(answer, vote)
-
-        def on_end(outcome: QueryOutcome, now: float, out: list[Effect]) -> None:
-            self._vote = None
-            self._conclude_vote(vote, now, out)
-
         members = self._memberlist.up_count()
         # A voter uses no relays at all if it knows too few members for the relay factor.
         relays = min(VOTE_RELAYS, members - 1) if members <= RELAYED_MEMBERS_MAX else 0
         query = StartQuery(CONFLICT_QUERY, to_bytes(self._local_name), relay_factor=relays)
-        self._vote = vote
+        self._is_voting = True
         try:
-            self._queries.send(query, on_response, on_end, now, out)
+            self._queries.send(query, partial(self._count_response, vote), partial(self._conclude_vote, vote), now, out)
         except CommandError as error:  # The protocol version is too old, or the name is very long.
-            self._vote = None
+            self._is_voting = False
             out.append(Notice(ERROR, f"name conflict cannot be resolved: {error.full}"))
 
-    def _count_response(self, answer: QueryAnswer, vote: _Vote) -> None:
+    def _count_response(self, vote: _Vote, answer: QueryAnswer, now: float, out: list[Effect]) -> None:
         """Add a response to the tally. Ignore it if it is invalid, or if its sender's name is not a member's."""
         if answer.source not in self._table:
             return
@@ -208,8 +201,9 @@ class NameConflict(Component):
             elif _address_of(addr, port) == vote.other_address:
                 vote.for_other += 1
 
-    def _conclude_vote(self, vote: _Vote, now: float, out: list[Effect]) -> None:
+    def _conclude_vote(self, vote: _Vote, outcome: QueryOutcome, now: float, out: list[Effect]) -> None:
         """Keep this node's name if a majority is in favor or the rule for empty votes allows it. Otherwise lose it."""
+        self._is_voting = False
         tally = f"{vote.in_favor} of {vote.responses} votes"
         if vote.responses == 0 and self._survives_empty_vote(vote, now):
             out.append(Notice(WARNING, "name conflict: no votes, keeping the name"))

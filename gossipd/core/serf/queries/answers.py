@@ -103,7 +103,7 @@ class _Kind(IntEnum):
     RESULT = auto()
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Answers:
     """This node's answers to one query, and where they go. The query itself is not kept, because it may be large."""
 
@@ -167,7 +167,7 @@ class AnswerSender(Component):
         """Prepare to answer a query at the address `to`. If too many are open, drop the one that is idle longest."""
         key = query.ltime, query.id
         if key in self._answers:
-            self._drop(key, out)
+            self._release_all(self._answers.pop(key), out)
         self._answers[key] = _Answers(
             origin=query.source_node,
             addr=query.addr,
@@ -180,12 +180,8 @@ class AnswerSender(Component):
             kept_until=deadline + KEPT_S,
         )
         if len(self._answers) > KEPT_MAX:
-            self._drop(next(iter(self._answers)), out)
-
-    def _drop(self, key: QueryKey, out: list[Effect]) -> None:
-        """Forget the answers to a query, after sending those that are held."""
-        self._release_all(key, out)
-        del self._answers[key]
+            _, idlest = self._answers.popitem(last=False)
+            self._release_all(idlest, out)
 
     def keep(self, response: QueryResponse, now: float) -> bytes:
         """Keep an answer to an open query, so that it can be repeated. Return it encoded."""
@@ -223,28 +219,26 @@ class AnswerSender(Component):
             self._transmit(answers, message, out)
             return
         if not answers.held:
-            self._timers.set(now + delay_s, self._release, key)
+            self._timers.set(now + delay_s, self._release, answers)
         answers.held.append((now + delay_s, message))
 
-    def _release(self, key: QueryKey, now: float, out: list[Effect]) -> None:
+    def _release(self, answers: _Answers, now: float, out: list[Effect]) -> None:
         """Send the first held answer to a query, and schedule the next one."""
-        answers = self._answers[key]
         _, message = answers.held.popleft()
         if answers.held:
             due, _ = answers.held[0]
-            self._timers.set(due, self._release, key)
+            self._timers.set(due, self._release, answers)
         self._transmit(answers, message, out)
 
     def stop_holding(self, out: list[Effect]) -> None:
         """Send all held answers, and all later ones at once, because this node is about to leave or to stop."""
         self._is_stopping = True
-        for key in self._answers:
-            self._release_all(key, out)
+        for answers in self._answers.values():
+            self._release_all(answers, out)
 
-    def _release_all(self, key: QueryKey, out: list[Effect]) -> None:
+    def _release_all(self, answers: _Answers, out: list[Effect]) -> None:
         """Send all held answers to a query."""
-        answers = self._answers[key]
-        self._timers.cancel(self._release, key)
+        self._timers.cancel(self._release, answers)
         while answers.held:
             _, message = answers.held.popleft()
             self._transmit(answers, message, out)

@@ -28,6 +28,9 @@ from gossipd.errors import CommandError
 QUERIES_SINCE = 4
 """The first Serf protocol version that can send queries."""
 
+RELAY_FACTOR_MAX = 255
+"""The relay factor has one byte on the wire."""
+
 SOURCES_MIN = 64
 """A query accepts responses from twice as many names as there are members, and at least from this many."""
 
@@ -73,9 +76,38 @@ class RunningQuery:
     def report_scripts(self, source: str, now: float, out: list[Effect]) -> None:
         """Tell `on_response` that the scripts of the node `source` are running."""
         self.just_started.pop(source, None)
-        self.on_response(
-            QueryAnswer(source, ltime=self.sent.query.ltime, id=self.sent.query.id, running=True), now, out
-        )
+        query = self.sent.query
+        self.on_response(QueryAnswer(source, ltime=query.ltime, id=query.id, running=True), now, out)
+
+    def infer_ack(self, source: str, now: float, out: list[Effect]) -> None:
+        """Report the missing ack of a member whose response or result proves that it has received the query.
+
+        The response to a ping replaces its ack, and the acks of a resumed query were reported before the restart.
+        """
+        request = self.sent.request
+        expects_ack = request.ack and request.name != PING and request.resumes is None
+        if expects_ack and source not in self.acked and len(self.acked) < self.sources_max:
+            self.acked[source] = None
+            query = self.sent.query
+            self.on_response(QueryAnswer(source, ack=True, ltime=query.ltime, id=query.id), now, out)
+
+    def track_scripts(self, response: QueryResponse, now: float, out: list[Effect]) -> None:
+        """Record whether the responder's scripts still run, and tell the query's callback once that they do.
+
+        A member's first ack is not passed on as such a report, because most scripts end a moment later.
+        """
+        source = response.source
+        scripts_running = self.scripts_running
+        if response.result is not None or response.no_answer:
+            scripts_running.pop(source, None)
+            self.just_started.pop(source, None)
+        elif response.running and source not in self.sent_result and len(scripts_running) < self.sources_max:
+            is_first_ack = self.sent.request.ack and self.sent.request.resumes is None and source not in self.acked
+            if is_first_ack and source not in scripts_running:
+                self.just_started[source] = None
+            elif source in self.just_started or source not in scripts_running:
+                self.report_scripts(source, now, out)
+            scripts_running[source] = now
 
     def outcome(self) -> QueryOutcome:
         """Return which nodes acknowledged, which responded, and which recipients did neither and sent no result."""
@@ -138,8 +170,8 @@ class Queries(Component):
         """
         if command.name.startswith(INTERNAL_PREFIX) and (command.name != PING or command.payload):
             raise CommandError(f"Queries cannot contain the '{INTERNAL_PREFIX}' prefix")
-        if not 0 <= command.relay_factor <= 255:
-            raise CommandError(f"relay factor must be 0 to 255, not {command.relay_factor}")
+        if not 0 <= command.relay_factor <= RELAY_FACTOR_MAX:
+            raise CommandError(f"relay factor must be 0 to {RELAY_FACTOR_MAX}, not {command.relay_factor}")
 
         def on_response(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
             out.append(PartialResult(id, answer))
@@ -222,8 +254,8 @@ class Queries(Component):
         """Start to collect the responses to a query, and to ask the members whose answers are missing again."""
         sources_max = max(SOURCES_MIN, 2 * len(self._table))
         running = RunningQuery(sent, dict(sent.awaited), sources_max, on_response, on_end)
-        self._running[running.sent.query.ltime] = running
-        self._timers.set(sent.deadline, self._end_if_finished, running.sent.query.ltime)
+        self._running[sent.query.ltime] = running
+        self._timers.set(sent.deadline, self._end_if_finished, sent.query.ltime)
         self._repeater.start(sent)
         return running
 
@@ -296,9 +328,9 @@ class Queries(Component):
             return  # The query did not ask for reports.
         source = response.source
         if not response.is_ack:
-            self._infer_ack(running, source, now, out)
+            running.infer_ack(source, now, out)
         if running.sent.request.results:
-            self._track_scripts(running, response, now, out)
+            running.track_scripts(response, now, out)
         was_awaited = source in running.sent.awaited
         more_may_follow = response.is_ack or is_script_report
         is_unsupported = (
@@ -331,39 +363,6 @@ class Queries(Component):
             )
             running.on_response(answer, now, out)
         self._schedule_end_if_finished(running, now)
-
-    def _infer_ack(self, running: RunningQuery, source: str, now: float, out: list[Effect]) -> None:
-        """Report the missing ack of a member whose response or result proves that it has received the query.
-
-        The response to a ping replaces its ack, and the acks of a resumed query were reported before the restart.
-        """
-        request = running.sent.request
-        expects_ack = request.ack and request.name != PING and request.resumes is None
-        if expects_ack and source not in running.acked and len(running.acked) < running.sources_max:
-            running.acked[source] = None
-            running.on_response(
-                QueryAnswer(source, ack=True, ltime=running.sent.query.ltime, id=running.sent.query.id), now, out
-            )
-
-    def _track_scripts(self, running: RunningQuery, response: QueryResponse, now: float, out: list[Effect]) -> None:
-        """Record whether the responder's scripts still run, and tell the query's callback once that they do.
-
-        A member's first ack is not passed on as such a report, because most scripts end a moment later.
-        """
-        source = response.source
-        scripts_running = running.scripts_running
-        if response.result is not None or response.no_answer:
-            scripts_running.pop(source, None)
-            running.just_started.pop(source, None)
-        elif response.running and source not in running.sent_result and len(scripts_running) < running.sources_max:
-            is_first_ack = (
-                running.sent.request.ack and running.sent.request.resumes is None and source not in running.acked
-            )
-            if is_first_ack and source not in scripts_running:
-                running.just_started[source] = None
-            elif source in running.just_started or source not in scripts_running:
-                running.report_scripts(source, now, out)
-            scripts_running[source] = now
 
     def stop_waiting_for(self, name: str, now: float) -> None:
         """Make all running queries stop waiting for a member, because it has failed or left."""
