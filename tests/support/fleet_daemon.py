@@ -32,9 +32,9 @@ def give_history(ages_file: Path) -> None:
     def join_with_coordinate(self: Serf, member: Member, now: float, out: list[Effect]) -> None:
         on_join(self, member, now, out)
         failed_at.pop(member.name, None)
-        if member.name != self.roster.local_name:
-            self.coordinates._peers[member.name] = encode_coordinate(coordinate_of(member.address[0]))
-            member.rtt_s = self.coordinates.rtt_s(member.name)
+        if member.name != self._local_name:
+            self.members.coordinates._peers[member.name] = encode_coordinate(coordinate_of(member.address[0]))
+            member.rtt_s = self.members.coordinates.rtt_s(member.name)
 
     def leave_earlier(self: Serf, member: Member, now: float, out: list[Effect]) -> None:
         on_leave(self, member, now, out)

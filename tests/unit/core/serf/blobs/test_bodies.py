@@ -14,7 +14,7 @@ from gossipd.core.failures import ExchangeFailure
 from gossipd.core.serf.blobs.blobs import GONE, NOT_KEPT
 from gossipd.core.serf.blobs.references import reference_to
 from gossipd.core.serf.messages import ACK_FLAG, QueryMessage, QueryResponse, encode_body, encode_query
-from gossipd.core.serf.queries.responder import report_token
+from gossipd.core.serf.queries.results import report_token
 from gossipd.core.wire.messages import Err, User
 from tests.unit.core.serf.blobs.fetching import BEA, FetchBench
 

@@ -9,7 +9,7 @@ import pytest
 from gossipd.core.commands import Report, Respond, ScriptResult
 from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX, reference_to
 from gossipd.core.serf.messages import QueryMessage, QueryResponse, encode_query
-from gossipd.core.serf.queries.responder import report_token
+from gossipd.core.serf.queries.results import report_token
 from tests.support.serf import SerfBench
 from tests.unit.core.serf.queries.crowds import crowd
 
