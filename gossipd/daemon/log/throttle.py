@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 from math import inf
+from typing import Any
 
 INTERVAL_S = 1.0  # By default, at most one line of each kind is logged in this time.
 KINDS_MAX = 64  # This bounds the memory of a throttle. The daemon has about two dozen kinds of line.
@@ -16,6 +18,13 @@ class Throttle:
         self._interval_s = interval_s
         self._admitted_at: dict[str, float] = {}
         self._suppressed: dict[str, int] = {}
+
+    def log(self, logger: logging.Logger, level: int, line: str, kind: str, now: float, **options: Any) -> bool:
+        """Log `line` with the number of suppressed ones, and return True, unless it must be suppressed itself."""
+        suppressed = self.admit(kind, now)
+        if suppressed is not None:
+            logger.log(level, "%s%s", line, suppressed_suffix(suppressed), **options)
+        return suppressed is not None
 
     def admit(self, kind: str, now: float) -> int | None:
         """Decide whether a line of this `kind` may be logged at `now`, which is in monotonic seconds.

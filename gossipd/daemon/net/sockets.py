@@ -372,7 +372,7 @@ def bind_gossip(address: Address, store: SocketStore | None = None) -> tuple[Udp
 def is_address_missing(host: str) -> bool:
     """Return True if the kernel refuses to bind a socket to `host` because the machine does not have that address."""
     try:
-        _create_and_bind(socket.SOCK_DGRAM, (host, 0)).close()
+        create_and_bind(socket.SOCK_DGRAM, (host, 0)).close()
     except OSError as error:
         return error.errno in (errno.EADDRNOTAVAIL, errno.ENODEV)
     return False
@@ -392,7 +392,7 @@ def _get_bound_socket(kind: int, address: Address, store: SocketStore | None) ->
     transport = "TCP" if kind == socket.SOCK_STREAM else "UDP"
     try:
         return (store or SocketStore()).get(
-            transport.lower(), partial(is_bound, address=address), partial(_create_and_bind, kind, address)
+            transport.lower(), partial(is_bound, address=address), partial(create_and_bind, kind, address)
         )
     except OSError as error:
         reason = error.strerror or str(error)
@@ -401,7 +401,7 @@ def _get_bound_socket(kind: int, address: Address, store: SocketStore | None) ->
         raise BindError(f"cannot bind {format_address(address)} ({transport}): {reason}", error.errno) from None
 
 
-def _create_and_bind(kind: int, address: Address) -> socket.socket:
+def create_and_bind(kind: int, address: Address) -> socket.socket:
     """Create a socket of the type `kind` and bind it. The IPv6 wildcard also accepts IPv4. Raises OSError."""
     v6 = ":" in address[0]
     sock = socket.socket(socket.AF_INET6 if v6 else socket.AF_INET, kind)

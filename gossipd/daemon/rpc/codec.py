@@ -7,15 +7,19 @@ Text need not be valid UTF-8.
 
 from __future__ import annotations
 
+from binascii import a2b_base64
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from string import ascii_letters, digits
 from typing import Any
 
 from msgpack import Packer
 
 from gossipd.base.msgpack_reader import Malformed
 from gossipd.base.text import to_text
+from gossipd.core.wire.secure import KEY_SIZES
+from gossipd.errors import CommandError
 
 # --- Field converters. As in Go, nil or a missing field gives the zero value. A wrong type raises Malformed. ---
 
@@ -88,9 +92,32 @@ def text_map(value: object) -> dict[str, str]:
     raise Malformed("expected a map of text")
 
 
+# --- Encryption keys ---
+
+
+def decode_key(text: str) -> bytes:
+    """Decode a key from base64, ignoring line breaks.
+
+    Raises CommandError with Serf's text, which gives the offset of the first invalid character.
+    """
+    try:
+        return a2b_base64(text.replace("\r", "").replace("\n", ""), strict_mode=True)
+    except ValueError:
+        offset = len(text) - len(text.lstrip(ascii_letters + digits + "+/\r\n"))
+        if offset == len(text):
+            offset -= offset % 4  # The text is truncated, so report the start of its last group.
+        raise CommandError(f"illegal base64 data at input byte {offset}") from None
+
+
+def validate_key_size(key: bytes) -> None:
+    """Raise CommandError if `key` has a length that every node would reject."""
+    if len(key) not in KEY_SIZES:
+        raise CommandError("key size must be 16, 24 or 32 bytes", f"{len(key)} bytes")
+
+
 # --- Headers and bodies ---
 
-Schema = tuple[tuple[bytes, Callable[[object], Any]], ...]
+Schema = dict[bytes, Callable[[object], Any]]
 """The name and converter of each field of a body. The order is Serf's, because a body may be sent as an array."""
 
 
@@ -101,11 +128,11 @@ def body_fields(body: object, schema: Schema) -> list[Any]:
     """
     if isinstance(body, dict):
         _validate_keys(body)
-        return [convert(body.get(name)) for name, convert in schema]
+        return [convert(body.get(name)) for name, convert in schema.items()]
     items = [] if body is None else body
     if not isinstance(items, list):
         raise Malformed("expected a map or an array")
-    return [convert(items[index] if index < len(items) else None) for index, (_, convert) in enumerate(schema)]
+    return [convert(items[index] if index < len(items) else None) for index, convert in enumerate(schema.values())]
 
 
 def header_fields(header: object, command: str, seq: int) -> tuple[str, int]:

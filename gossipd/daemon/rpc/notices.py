@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
 from enum import Enum
 
 from gossipd.daemon.health.faults import Fault
@@ -24,6 +22,13 @@ class NoticeKind(Enum):
     ACCEPT_FAILED = "Cannot accept clients"
     TOO_MANY_CLIENTS = "Too many clients, refusing one"
 
+    def line(self, detail: str) -> str:
+        """Return the log line. `detail` names the client or the error, and may be empty."""
+        return f"{self.value}: {detail}" if detail else self.value
+
+
+ERRORS = (NoticeKind.BAD_REQUEST, NoticeKind.TOO_MUCH_BEFORE_AUTH, NoticeKind.INTERNAL_ERROR)
+"""The kinds that are logged as errors. The others are warnings."""
 
 _ADVICE = advise("to see which process it is, run:", command("journalctl -eu gossipd"))
 FAULTS = {
@@ -35,18 +40,3 @@ FAULTS = {
     ),
 }
 """The kinds that are also troubles of this machine, because a program that relies on the daemon misses something."""
-
-
-@dataclass(frozen=True, slots=True)
-class Notice:
-    """One thing to log. `detail` names the client or the error, and `str()` gives the log line."""
-
-    kind: NoticeKind
-    detail: str = ""
-
-    def __str__(self) -> str:
-        return f"{self.kind.value}: {self.detail}" if self.detail else self.kind.value
-
-
-LogNotice = Callable[[int, Notice], None]
-"""Logs a notice at the given log level."""

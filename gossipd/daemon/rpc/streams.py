@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable
 
 from gossipd.core.effects import DEBUG, ERROR, INFO, WARNING
 from gossipd.core.event_filters import matches_event, parse_filters
 from gossipd.core.events import Event, QueryEvent
 from gossipd.daemon.access import Permission
-from gossipd.daemon.engine import Engine
-from gossipd.daemon.log.output import LogRing
+from gossipd.daemon.rpc.budget import Budget
 from gossipd.daemon.rpc.codec import encode, encode_reply
-from gossipd.daemon.rpc.connection import CommandSpec, Connection, Stream
-from gossipd.daemon.rpc.notices import Notice, NoticeKind
-from gossipd.daemon.rpc.records import BodyCache, ToWallTime, query_body
+from gossipd.daemon.rpc.connection import Commands, Connection, Shared, Stream
+from gossipd.daemon.rpc.identity import ClientIdentity
+from gossipd.daemon.rpc.notices import NoticeKind
+from gossipd.daemon.rpc.records import ToWallTime, query_body
 from gossipd.errors import CommandError
 
 STREAMS_MAX = 16
@@ -31,26 +30,13 @@ LOG_LEVELS = {"TRACE": 0, "DEBUG": DEBUG, "INFO": INFO, "WARN": WARNING, "ERR": 
 
 
 class StreamingConnection(Connection):
-    """A connection together with the streams that its client has opened.
-
-    `log` supplies the lines for `monitor`, and `bodies` is shared by all connections of a daemon. `commands`, `peer`
-    and `options` are the arguments of `Connection`.
-    """
+    """A connection together with the streams that its client has opened."""
 
     def __init__(
-        self,
-        commands: Mapping[str, CommandSpec],
-        peer: str,
-        log: LogRing,
-        engine: Engine,
-        *,
-        bodies: BodyCache,
-        **options: Any,
+        self, commands: Commands, shared: Shared, client: ClientIdentity, budget: Budget, wake: Callable[[], None]
     ) -> None:
-        super().__init__(commands, peer, **options)
-        self._log = log
-        self._engine = engine
-        self._bodies = bodies
+        super().__init__(commands, shared, client, budget, wake)
+        self._engine = shared.backend.engine
         self._streams: dict[int, Stream] = {}  # the event streams, by sequence number
         self._monitor: Stream | None = None  # the stream of log lines
         self._pending_queries: dict[int, QueryEvent] = {}  # incoming queries, by their number on this connection
@@ -112,7 +98,7 @@ class StreamingConnection(Connection):
         if len(self._streams) >= STREAMS_MAX:
             raise CommandError(f"More than {STREAMS_MAX} streams on one connection")
         self._reply(seq, ends_write=True)  # Old clients treat the last object of their first read as the header.
-        responds = not watch_only and self._permission >= Permission.EVENT
+        responds = not watch_only and self._client.permission >= Permission.EVENT
         self._streams[seq] = Stream(seq, filters, responds)
 
     def _send_event(self, stream: Stream, event: Event) -> None:
@@ -120,12 +106,12 @@ class StreamingConnection(Connection):
         if self.closed:
             return
         if stream.is_full:
-            self._notice(WARNING, Notice(NoticeKind.EVENTS_DROPPED, self._peer))
+            self._shared.notice(NoticeKind.EVENTS_DROPPED, self._client.peer)
             return
         if isinstance(event, QueryEvent):
             body = query_body(event, self._register_query(event), self._own_view)
         else:
-            body = self._bodies.event(event, self._to_wall_time)
+            body = self._shared.bodies.event(event, self._to_wall_time)
         self._enqueue(encode_reply(stream.seq, body=body), stream)
 
     def _register_query(self, event: QueryEvent) -> int:
@@ -153,9 +139,9 @@ class StreamingConnection(Connection):
         level = LOG_LEVELS[level_name]
         self._reply(seq, ends_write=True)
         self._monitor = Stream(seq)
-        for line in self._log.recent(level):
+        for line in self._shared.log.recent(level):
             self._send_log_line(level, line)
-        self._log.add_listener(self._send_log_line, level)
+        self._shared.log.add_listener(self._send_log_line, level)
 
     def _send_log_line(self, level: int, line: str) -> None:
         """Queue `line` on the monitor stream, or drop it if the stream is full.
@@ -171,13 +157,13 @@ class StreamingConnection(Connection):
             self._wake()
         elif not monitor.dropping:
             monitor.dropping = True  # This must come first, because the warning is itself a log line.
-            self._notice(WARNING, Notice(NoticeKind.LOG_LINES_DROPPED, self._peer))
+            self._shared.notice(NoticeKind.LOG_LINES_DROPPED, self._client.peer)
 
     def _end_monitor(self) -> None:
         """Stop sending log lines to the client, if it was following the log."""
         if self._monitor is not None:
             self._monitor = None
-            self._log.remove_listener(self._send_log_line)
+            self._shared.log.remove_listener(self._send_log_line)
 
     def _stop_stream(self, seq: int, stream_seq: int) -> None:
         """Handle `stop`: end the event stream or monitor that request `stream_seq` has opened, if there is one."""

@@ -16,7 +16,7 @@ from gossipd.client.blocking import Client, ClientError
 from gossipd.config.schema import Config
 from gossipd.core.effects import Reply
 from gossipd.daemon.access import PeerCredentials, Permission, Permissions, peer_credentials, read_permissions
-from gossipd.daemon.rpc import denials
+from gossipd.daemon.rpc import identity
 from gossipd.errors import GossipdError, how_to_get_access
 from tests.support.require import need_root
 from tests.support.virtual import in_real_time
@@ -138,8 +138,8 @@ def _try_commands(path: str) -> str:
 async def test_other_users_may_do_what_the_settings_allow_and_are_told_how_to_get_more(tmp_path, monkeypatch):
     need_root("permissions of other users on the unix socket")
     accounts = {ANN: SimpleNamespace(pw_name="ann")}  # BEA has no name.
-    monkeypatch.setattr(denials, "getpwuid", accounts.__getitem__)
-    monkeypatch.setattr(denials, "LOOKUP_WAIT_S", math.inf)
+    monkeypatch.setattr(identity, "getpwuid", accounts.__getitem__)
+    monkeypatch.setattr(identity, "LOOKUP_WAIT_S", math.inf)
     for directory in (tmp_path, *tmp_path.parents):
         directory.chmod(directory.stat().st_mode | 0o111)
     permissions = Permissions(0, {ANN: Permission.READ}, {OPS: Permission.EVENT}, {Permission.EVENT: "ops"})

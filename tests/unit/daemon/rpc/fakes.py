@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 from typing import Any
 
 from msgpack import Unpacker, packb
 
 from gossipd.core.commands import CheckPaths, Command, Forget, QueryOutcome, StartQuery
+from gossipd.core.guard import Guard
 from gossipd.core.serf.coordinates import Coordinate
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Done, OnPartialResult
+from gossipd.daemon.rpc.connection import Shared
 from gossipd.daemon.settings.reload import Changes
 from gossipd.errors import CommandError
 from gossipd.model.forget_errors import unknown_member_error
@@ -125,13 +128,15 @@ class FakeAlerts:
 
 
 class FakeBackend:
-    """A backend that also serves as its own engine and node.
+    """A backend that also serves as its own engine, node, joiner and reloader.
 
     It records commands. They finish at once, or, if `slow` is True, when the test calls `finish`.
     """
 
     def __init__(self, members: list[Member] | None = None, name: str = "alpha", slow: bool = False) -> None:
-        self.engine = self.node = self
+        self.engine = self.node = self.joiner = self.reloader = self
+        self.settings = SimpleNamespace(report=lambda: self.set)
+        self.discovery = SimpleNamespace(report=lambda ask: self.discovered_body(ask))
         self.name = name
         self.slow = slow
         self.readiness = FakeReadiness()
@@ -144,7 +149,6 @@ class FakeBackend:
         self.refuse = ""  # the CommandError that the next submit raises
         self.refuse_detail = ""
         self.join_outcome: tuple[int, str] = (1, "")
-        self.members_asked = 0
         self.tags: dict[str, str] = {}  # the `tags` section of `stats`
         self.numbers: dict[str, str] = {}  # the `gossipd` section of `stats`
         self.results: dict[type, tuple[object, str]] = {StartQuery: (QueryOutcome([], [], []), "")}
@@ -163,7 +167,6 @@ class FakeBackend:
         self.failure_ages: dict[str, float] = {}
 
     def members(self) -> list[Member]:
-        self.members_asked += 1
         return list(self.member_list)
 
     def send_event(self, command, done):
@@ -212,11 +215,8 @@ class FakeBackend:
     def leave(self, done: Done) -> None:
         self._end(done, None, "")
 
-    def reload(self, done: Done) -> None:
+    def start_reload(self, done: Done) -> None:
         self._end(done, *self.reload_outcome)
-
-    def settings_body(self) -> list[dict[str, Any]]:
-        return self.set
 
     def failure_ages_body(self) -> dict[str, Any]:
         return {"Ages": self.failure_ages}
@@ -244,8 +244,13 @@ class FakeBackend:
             done(result, error)
 
 
+def a_shared() -> Shared:
+    """Return the common state for several clients. It discards their notices."""
+    return Shared(FakeBackend(), NoLog(), lambda kind, detail: None, Guard())
+
+
 class Client:
-    """The client's end of a session. It sends and receives Python values. `options` are passed to `Session`."""
+    """The client's end of a session. It sends and receives Python values. `options` are passed to `a_session`."""
 
     def __init__(
         self,
@@ -261,7 +266,7 @@ class Client:
             self.backend,
             "test",
             wake=self._wake,  # type: ignore[arg-type]
-            notice=lambda level, notice: self.notices.append(str(notice)),
+            notice=lambda level, line: self.notices.append(line),
             **{"log": NoLog()} | options,
         )
         if handshake:

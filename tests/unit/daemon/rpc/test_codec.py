@@ -10,7 +10,7 @@ from msgpack import packb
 from gossipd.daemon.rpc import codec
 from gossipd.daemon.rpc.codec import Malformed, body_fields, encode, encode_reply, header_fields, text, uint64
 
-SCHEMA = ((b"Node", codec.text), (b"Prune", codec.boolean))
+SCHEMA = {b"Node": codec.text, b"Prune": codec.boolean}
 
 
 def test_a_body_may_be_a_map_an_array_or_nil():

@@ -10,9 +10,9 @@ from gossipd.core.guard import Guard
 from gossipd.daemon.access import Permission
 from gossipd.daemon.rpc import connection, streams
 from gossipd.daemon.rpc.budget import BURST_S, SLICE_S, Budget
-from gossipd.daemon.rpc.connection import INPUT_BYTES_HIGH, LARGE_BUFFER_BYTES, UNAUTHENTICATED_BYTES_MAX, BufferedBytes
+from gossipd.daemon.rpc.connection import INPUT_BYTES_HIGH, LARGE_BUFFER_BYTES, UNAUTHENTICATED_BYTES_MAX
 from gossipd.daemon.slices import MEMBERS_PER_SLICE
-from tests.unit.daemon.rpc.fakes import Client, FakeBackend, a_member
+from tests.unit.daemon.rpc.fakes import Client, FakeBackend, a_member, a_shared
 
 MEMBERS = {"Command": "members", "Seq": 1}
 STOP = {"Command": "stop", "Seq": 1}, {"Stop": 9}
@@ -81,8 +81,8 @@ def test_less_input_is_read_behind_a_wrong_key_before_authentication_than_after_
 
 
 def test_a_large_request_counts_towards_the_memory_of_all_clients_until_it_is_complete():
-    buffered = BufferedBytes()
-    client = Client(buffered=buffered)
+    shared = a_shared()
+    client = Client(shared=shared)
     client.send({"Command": "force-leave", "Seq": 1})
     body = packb({"Node": "x" * LARGE_BUFFER_BYTES})
     totals = []
@@ -92,7 +92,7 @@ def test_a_large_request_counts_towards_the_memory_of_all_clients_until_it_is_co
         body[LARGE_BUFFER_BYTES:],
     ):
         client.send_bytes(part)
-        totals.append(buffered.total)
+        totals.append(shared.buffered_bytes)
     assert totals == [0, LARGE_BUFFER_BYTES, 0]
 
 
@@ -102,24 +102,24 @@ def test_a_large_request_counts_towards_the_memory_of_all_clients_until_it_is_co
 def test_unwritten_replies_count_towards_the_memory_of_all_clients_until_they_are_taken(monkeypatch):
     monkeypatch.setattr(connection, "LARGE_BUFFER_BYTES", 2 * OK_BYTES)
     monkeypatch.setattr(connection, "WRITE_BYTES", 2 * OK_BYTES)
-    buffered = BufferedBytes()
-    client = Client(buffered=buffered)
+    shared = a_shared()
+    client = Client(shared=shared)
     client.send(*STOP * 5)
-    assert buffered.total == 5 * OK_BYTES
-    assert (client.session.take_output(), buffered.total) == (packb(OK) * 2, 3 * OK_BYTES)
-    assert (client.session.take_output(), buffered.total) == (packb(OK) * 2, 0)
+    assert shared.buffered_bytes == 5 * OK_BYTES
+    assert (client.session.take_output(), shared.buffered_bytes) == (packb(OK) * 2, 3 * OK_BYTES)
+    assert (client.session.take_output(), shared.buffered_bytes) == (packb(OK) * 2, 0)
 
 
 def test_beyond_the_limit_for_all_clients_only_the_one_whose_buffer_grows_is_dropped(monkeypatch):
     monkeypatch.setattr(connection, "LARGE_BUFFER_BYTES", 2 * OK_BYTES)
     monkeypatch.setattr(connection, "BUFFERED_BYTES_MAX", 4 * OK_BYTES)
-    buffered = BufferedBytes()
-    first, second = Client(buffered=buffered), Client(buffered=buffered)
+    shared = a_shared()
+    first, second = Client(shared=shared), Client(shared=shared)
     first.send(*STOP * 2)
     second.send(*STOP * 2)
-    assert buffered.total == 4 * OK_BYTES
+    assert shared.buffered_bytes == 4 * OK_BYTES
     second.send(*STOP)
-    assert (first.session.closed, second.session.closed, buffered.total) == (False, True, 2 * OK_BYTES)
+    assert (first.session.closed, second.session.closed, shared.buffered_bytes) == (False, True, 2 * OK_BYTES)
 
 
 def test_requests_wait_from_the_high_mark_of_unwritten_output_until_it_is_taken(monkeypatch):

@@ -398,7 +398,12 @@ def test_one_monitor_at_a_time_and_only_known_levels():
 
 def test_a_full_monitor_drops_new_lines_and_warns_once_each_time():
     client, log = log_client()
-    client.session._notice = lambda level, notice: (client.notices.append(str(notice)), log.emit(level, str(notice)))
+
+    def notice(kind, detail):
+        client.notices.append(kind.line(detail))
+        log.emit(WARNING, kind.line(detail))
+
+    client.session._shared.notice = notice
     client.ask({"Command": "monitor", "Seq": 1}, {"LogLevel": "DEBUG"})
     for number in range(RECORDS_MAX + 50):
         log.emit(INFO, str(number))

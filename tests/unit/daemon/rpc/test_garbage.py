@@ -13,9 +13,9 @@ from gossipd.core.commands import QueryOutcome
 from gossipd.core.events import QueryEvent, UserEvent
 from gossipd.daemon.access import Permission
 from gossipd.daemon.rpc import connection
-from gossipd.daemon.rpc.connection import INPUT_BYTES_MAX, BufferedBytes
+from gossipd.daemon.rpc.connection import INPUT_BYTES_MAX
 from gossipd.daemon.rpc.session import COMMANDS
-from tests.unit.daemon.rpc.fakes import Client, FakeBackend
+from tests.unit.daemon.rpc.fakes import Client, FakeBackend, a_shared
 
 VALUES = st.recursive(
     st.none()
@@ -29,7 +29,7 @@ VALUES = st.recursive(
     ),
     max_leaves=8,
 )
-KEYS = sorted({name.decode() for spec in COMMANDS.values() for name, _ in spec.schema or ()})
+KEYS = sorted({name.decode() for spec in COMMANDS.values() for name in spec.schema or ()})
 BODIES = st.dictionaries(st.sampled_from(KEYS), VALUES, max_size=6) | VALUES
 HEADERS = st.fixed_dictionaries({"Command": st.sampled_from(sorted(COMMANDS)), "Seq": st.integers(0, 3)}) | VALUES
 STEPS = st.lists(
@@ -90,8 +90,8 @@ def test_half_a_request_waits_and_takes_no_more_than_it_may():
 
 def test_clients_that_hold_much_are_closed_when_all_together_hold_too_much(monkeypatch):
     monkeypatch.setattr(connection, "BUFFERED_BYTES_MAX", 1 << 20)
-    buffered = BufferedBytes()
-    clients = [Client(buffered=buffered) for _ in range(20)]
+    shared = a_shared()
+    clients = [Client(shared=shared) for _ in range(20)]
     for client in clients:
         client.send({"Command": "stream", "Seq": 1}, {"Type": "*"})
         client.writes()
@@ -100,9 +100,9 @@ def test_clients_that_hold_much_are_closed_when_all_together_hold_too_much(monke
             client.session.on_event(UserEvent("deploy", b"x" * 9000, number, False), 1.0)
         for reader in clients[:3]:
             assert reader.writes() and not reader.session.closed
-        assert buffered.total <= 1 << 20
+        assert shared.buffered_bytes <= 1 << 20
     assert sum(client.session.closed for client in clients) >= 10
-    endless = Client(buffered=buffered)
+    endless = Client(shared=shared)
     endless.send({"Command": "event", "Seq": 1})
     endless.send_bytes(b"\x83\xa4Name\xdb\x00\x0f\x00\x00")
     while not endless.session.closed:
@@ -110,7 +110,7 @@ def test_clients_that_hold_much_are_closed_when_all_together_hold_too_much(monke
     for client in [*clients, endless]:
         client.writes()
         client.session.close()
-    assert buffered.total == 0
+    assert shared.buffered_bytes == 0
 
 
 def test_what_a_closed_client_had_sent_is_freed_at_once_and_not_by_the_collector():
@@ -128,10 +128,10 @@ def test_what_a_closed_client_had_sent_is_freed_at_once_and_not_by_the_collector
 
 
 def test_a_client_whose_buffer_shrinks_stays_although_the_total_is_too_large():
-    buffered = BufferedBytes()
-    client = Client(buffered=buffered)
+    shared = a_shared()
+    client = Client(shared=shared)
     client.ask({"Command": "stream", "Seq": 1}, {"Type": "*"})
     for number in range(100):
         client.session.on_event(UserEvent("deploy", b"x" * 9000, number, False), 1.0)
-    buffered.total += connection.BUFFERED_BYTES_MAX  # other clients' buffers
+    shared.buffered_bytes += connection.BUFFERED_BYTES_MAX  # other clients' buffers
     assert len(client.read()) == 200 and not client.session.closed

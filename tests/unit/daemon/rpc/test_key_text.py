@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipd.daemon.rpc.key_text import decode_key, validate_key_size
+from gossipd.daemon.rpc.codec import decode_key, validate_key_size
 from gossipd.errors import CommandError
 
 

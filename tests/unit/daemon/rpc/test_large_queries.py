@@ -19,8 +19,8 @@ from gossipd.core.commands import (
 from gossipd.core.events import QueryEvent
 from gossipd.core.serf.blobs import outputs, packing
 from gossipd.core.serf.blobs.references import reference_to
-from gossipd.daemon.rpc.connection import INPUT_BYTES_MAX, QUERY_BYTES_MAX, QUERY_ELEMENTS_MAX, BufferedBytes
-from tests.unit.daemon.rpc.fakes import Client
+from gossipd.daemon.rpc.connection import INPUT_BYTES_MAX, QUERY_BYTES_MAX, QUERY_ELEMENTS_MAX
+from tests.unit.daemon.rpc.fakes import Client, a_shared
 
 QUERY = {"Command": "query", "Seq": 1}
 REFERENCE = reference_to(b"whole")
@@ -78,12 +78,12 @@ def test_only_the_queries_of_gossipds_clients_have_the_higher_limits(view, comma
 
 
 def test_the_decoded_names_of_an_incomplete_query_count_towards_the_memory_of_all_clients():
-    buffered = BufferedBytes()
-    client = Client(view="gossipd", buffered=buffered)
+    shared = a_shared()
+    client = Client(view="gossipd", shared=shared)
     client.send_bytes(packb(QUERY) + packb({"FilterNodes": [[]] * 30_000})[:-1])
-    assert buffered.total > 2_000_000
+    assert shared.buffered_bytes > 2_000_000
     client.session.close()
-    assert buffered.total == 0
+    assert shared.buffered_bytes == 0
 
 
 def test_records_have_the_reference_and_name_unsupported_members():

@@ -173,10 +173,10 @@ def test_without_ipv6_the_wildcard_falls_back_to_ipv4(monkeypatch, code):
 
 
 def test_the_fallback_to_ipv4_keeps_the_port(monkeypatch):
-    def bind(family: int, target: tuple[str, int]) -> None:
-        raise OSError(errno.EAFNOSUPPORT if family == socket.AF_INET6 else errno.EADDRINUSE, f"{target} is taken")
+    def bind(kind: int, target: tuple[str, int]) -> None:
+        raise OSError(errno.EAFNOSUPPORT if target[0] == "::" else errno.EADDRINUSE, f"{target} is taken")
 
-    monkeypatch.setattr(listeners, "_bind_tcp_family", bind)
+    monkeypatch.setattr(listeners, "create_and_bind", bind)
     with pytest.raises(GossipdError, match=r"\('0.0.0.0', 7400\) is taken"):
         bind_rpc_tcp("[::]:7400", "secret")
 

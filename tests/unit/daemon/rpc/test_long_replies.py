@@ -7,7 +7,8 @@ import trio
 import trio.testing
 
 from gossipd.daemon.rpc import member_filters, records
-from gossipd.daemon.rpc.records import members_body
+from gossipd.daemon.rpc.codec import encode
+from gossipd.daemon.rpc.records import member_record
 from gossipd.daemon.slices import MEMBERS_PER_SLICE, map_in_slices
 from tests.support.members import build_member
 from tests.support.virtual import in_virtual_time
@@ -30,9 +31,8 @@ def finish(client: Client) -> list[object]:
 
 
 def test_a_long_list_is_encoded_one_slice_at_a_time_and_then_cached(monkeypatch):
-    expected = [SUCCESS, *unpack(members_body(MEMBERS))]
+    expected = [SUCCESS, *unpack(encode({"Members": [member_record(member, None) for member in MEMBERS]}))]
     encoded = []
-    member_record = records.member_record
     monkeypatch.setattr(records, "member_record", lambda *arguments: encoded.append(1) or member_record(*arguments))
     client = Client(FakeBackend(MEMBERS))
     assert client.ask(ALL) == []
@@ -73,7 +73,8 @@ def test_a_long_list_is_filtered_together_with_the_unlisted_members():
     client = Client(FakeBackend(MEMBERS[:10]), view="gossipd")
     client.backend.not_found = MEMBERS[10:]
     assert client.ask(FILTERED, {"Tags": {"parity": "1"}, "Unlisted": True}) == []
-    assert finish(client) == [SUCCESS, *unpack(members_body(MEMBERS[1::2], client.backend.wall))]
+    selected = [member_record(member, client.backend.wall) for member in MEMBERS[1::2]]
+    assert finish(client) == [SUCCESS, *unpack(encode({"Members": selected}))]
 
 
 def test_an_expression_that_runs_out_of_work_in_a_slice_closes_the_connection(monkeypatch):

@@ -18,7 +18,7 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.core.effects import WARNING, Emit, Reply
+from gossipd.core.effects import Emit, Reply
 from gossipd.core.events import MEMBER_JOIN, MemberEvent, QueryEvent
 from gossipd.daemon.access import PeerCredentials, Permission, Permissions
 from gossipd.daemon.engine import Engine
@@ -27,9 +27,9 @@ from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.rpc import connection
 from gossipd.daemon.rpc import server as server_module
 from gossipd.daemon.rpc.connection import RECORDS_MAX as STREAM_RECORDS_MAX
-from gossipd.daemon.rpc.denials import UserNames
+from gossipd.daemon.rpc.identity import UserNames
 from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix
-from gossipd.daemon.rpc.notices import Notice, NoticeKind
+from gossipd.daemon.rpc.notices import NoticeKind
 from gossipd.daemon.rpc.server import (
     LAST_REPLIES_S,
     WRITE_STALL_S,
@@ -469,11 +469,11 @@ async def test_a_client_is_disconnected_only_if_its_permission_is_lowered(tmp_pa
 @with_unix_sockets
 async def test_each_kind_of_problem_is_logged_once_a_second_whatever_its_detail(tmp_path, caplog):
     async with a_daemon(tmp_path) as daemon:
-        daemon.server.log_notice(WARNING, Notice(NoticeKind.NOT_READING, "a"))
-        daemon.server.log_notice(WARNING, Notice(NoticeKind.NOT_READING, "b"))
-        daemon.server.log_notice(WARNING, Notice(NoticeKind.EVENTS_DROPPED, "a"))
+        daemon.server.log_notice(NoticeKind.NOT_READING, "a")
+        daemon.server.log_notice(NoticeKind.NOT_READING, "b")
+        daemon.server.log_notice(NoticeKind.EVENTS_DROPPED, "a")
         await trio.sleep(1.0)
-        daemon.server.log_notice(WARNING, Notice(NoticeKind.NOT_READING, "c"))
+        daemon.server.log_notice(NoticeKind.NOT_READING, "c")
     assert caplog.messages == [
         "Closing client that does not read: a",
         "Dropping events of a slow client: a",
@@ -485,7 +485,7 @@ async def test_each_kind_of_problem_is_logged_once_a_second_whatever_its_detail(
 async def test_only_the_problems_for_which_a_client_misses_something_are_troubles_for_a_while(tmp_path):
     async with a_daemon(tmp_path) as daemon:
         for kind in NoticeKind:
-            daemon.server.log_notice(WARNING, Notice(kind))
+            daemon.server.log_notice(kind, "")
         await trio.sleep(QUIET_MIN_S - 1)
         assert [trouble.reason for trouble in daemon.engine.faults.troubles()] == [
             "an RPC client reads too slowly and misses events",

@@ -12,7 +12,7 @@ from gossipd.daemon.rpc import connection as limits
 from gossipd.daemon.rpc.budget import Budget
 from gossipd.daemon.rpc.connection import RECORDS_MAX
 from gossipd.daemon.rpc.member_filters import PATTERN_CHARS_MAX
-from gossipd.daemon.rpc.records import BodyCache
+from gossipd.daemon.rpc.records import BodyCache, members_body
 from gossipd.daemon.rpc.streams import STREAMS_MAX
 from gossipd.daemon.slices import MEMBERS_PER_SLICE
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend, a_member
@@ -114,11 +114,15 @@ def test_leave_is_answered_and_the_session_ends():
     assert client.read() == [ok(1)] and client.session.closed
 
 
-def test_members_are_encoded_once_until_they_change():
+def test_members_are_encoded_once_until_they_change(monkeypatch):
+    encodings = []
+    monkeypatch.setattr(
+        "gossipd.daemon.rpc.session.members_body", lambda *given: encodings.append(1) or members_body(*given)
+    )
     client, bodies = Client(), BodyCache()
     others = [Client(client.backend, bodies=bodies) for _ in range(5)]
     replies = [other.ask(MEMBERS) for other in others]
-    assert replies.count(replies[0]) == 5 and client.backend.members_asked == 1
+    assert replies.count(replies[0]) == 5 and len(encodings) == 1
     client.backend.members_version += 1
     client.backend.member_list.pop()
     assert len(others[0].ask(MEMBERS)[1]["Members"]) == 2

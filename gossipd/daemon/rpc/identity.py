@@ -1,4 +1,4 @@
-"""Builds the error for a request that a local user may not make, and looks up that user's name for it."""
+"""Who an RPC client is: its permission, its user's name, and the error for a request that it may not make."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pwd import getpwuid
 
 import trio
 
-from gossipd.daemon.access import Permission
+from gossipd.daemon.access import Permission, Permissions
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import how_to_get_access
@@ -21,13 +21,22 @@ LOOKUPS_MAX = 64
 """The limit on running and remembered lookups together. It also bounds the threads that can hang in a lookup."""
 
 
-def permission_denied(action: str, needed: Permission, user: str = "this user", group: str = "") -> str:
-    """Return the error text for a client that lacks the permission `needed` for `action`, such as "send events".
+@dataclass
+class ClientIdentity:
+    """What the kernel and the settings say about a client when it connects."""
 
-    `user` is a phrase such as "user deploy". `group` names a Unix group that grants the permission, if there is one.
-    """
-    # The prefix is part of the protocol: it tells gossipd.client that the reply has no body.
-    return f"Permission denied: {user} may not {action}: {how_to_get_access(needed.setting, group)}"
+    peer: str  # names the client in the log: "pid 7 uid 1001", or its address and port
+    user: str  # "uid 1001" until `UserNames` has found the name, or the IP address of a TCP client
+    permission: Permission
+    auth_key: str = ""  # The client must first present this key, unless it is empty.
+    uid: int | None = None  # None for a TCP client
+    permissions: Permissions | None = None  # the settings that granted `permission`; None for a TCP client
+
+    def describe_denial(self, action: str, needed: Permission) -> str:
+        """Return the error text for lacking the permission `needed` for `action`, such as "send events"."""
+        group = self.permissions.group_with(needed) if self.permissions else ""
+        # The prefix is part of the protocol: it tells gossipd.client that the reply has no body.
+        return f"Permission denied: {self.user} may not {action}: {how_to_get_access(needed.setting, group)}"
 
 
 @dataclass(slots=True)

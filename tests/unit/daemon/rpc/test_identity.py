@@ -11,8 +11,8 @@ import trio.testing
 
 from gossipd.core.guard import Guard
 from gossipd.daemon.access import PeerCredentials, Permission, Permissions
-from gossipd.daemon.rpc import denials, server
-from gossipd.daemon.rpc.denials import LOOKUP_KEPT_S, LOOKUP_WAIT_S, LOOKUPS_MAX, UserNames
+from gossipd.daemon.rpc import identity, server
+from gossipd.daemon.rpc.identity import LOOKUP_KEPT_S, LOOKUP_WAIT_S, LOOKUPS_MAX, UserNames
 from gossipd.daemon.tasks import open_tasks
 from gossipd.errors import how_to_get_access
 from tests.support.virtual import in_real_time, in_virtual_time
@@ -38,7 +38,7 @@ class UserDatabase:
 @pytest.fixture
 def database(monkeypatch):
     database = UserDatabase()
-    monkeypatch.setattr(denials, "in_thread", database.in_thread)
+    monkeypatch.setattr(identity, "in_thread", database.in_thread)
     return database
 
 
@@ -132,8 +132,8 @@ async def test_the_number_of_lookups_is_limited(database):
 
 @in_real_time
 async def test_the_lookup_runs_outside_of_the_event_loops_thread(monkeypatch):
-    monkeypatch.setattr(denials, "LOOKUP_WAIT_S", float("inf"))
-    monkeypatch.setattr(denials, "getpwuid", lambda uid: SimpleNamespace(pw_name=threading.get_ident()))
+    monkeypatch.setattr(identity, "LOOKUP_WAIT_S", float("inf"))
+    monkeypatch.setattr(identity, "getpwuid", lambda uid: SimpleNamespace(pw_name=threading.get_ident()))
     async with open_tasks(Guard()) as tasks:
         label = await UserNames(tasks).label_for(DEPLOY)
     assert label.startswith("user ") and label != f"user {threading.get_ident()}"
@@ -145,7 +145,7 @@ async def test_without_a_thread_for_the_lookup_the_user_is_named_by_number_at_on
         raise OSError("cannot start a thread")
 
     bugs: list[BaseException] = []
-    monkeypatch.setattr(denials, "in_thread", no_thread)
+    monkeypatch.setattr(identity, "in_thread", no_thread)
     async with open_tasks(Guard(bugs.append)) as tasks:
         assert await UserNames(tasks).label_for(DEPLOY) == "uid 1001"
     assert (bugs, trio.current_time()) == ([], 0)
