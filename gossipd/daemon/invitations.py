@@ -14,7 +14,6 @@ from __future__ import annotations
 import logging
 import os
 import re
-import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -54,11 +53,6 @@ PING_TIMEOUT_S = 2.0  # A peer has this long to acknowledge a ping.
 POLL_INTERVAL_S = 0.1
 
 log = logging.getLogger("gossipd.invitations")
-
-
-def suspended_s() -> float:
-    """Return the total time for which this machine has been suspended since it booted."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()
 
 
 class InvitationCommands:

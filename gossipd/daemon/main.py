@@ -41,12 +41,9 @@ def main(argv: Sequence[str] | None = None) -> int:
             run_check(arguments)
             return EXIT_OK
         return run_daemon(partial(read_settings, arguments.paths, arguments.flags))
-    except ConfigError as error:
-        print_fatal(f"gossipd: {error}")
-        return EXIT_CONFIG
     except GossipdError as error:
         print_fatal(f"gossipd: {error}")
-        return EXIT_FAILED
+        return EXIT_CONFIG if isinstance(error, ConfigError) else EXIT_FAILED
     except Exception:  # This is a bug or a missing package.
         print_fatal(format_exc())
         return EXIT_FAILED

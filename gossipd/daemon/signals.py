@@ -42,7 +42,7 @@ def on_signal(engine: Engine, number: signal.Signals, leave: LeaveSection, retur
         kind = stop_kind() if returns else StopKind.NONE
         until = " until the next start" if returns else ""
         log.info("%s: leaving the cluster%s%s", number.name, until, f" stop={kind}" if kind else "")
-        leave_and_log(engine, Leave(returns, kind, leave.reboot_timeout_s if kind is StopKind.REBOOT else 0.0))
+        _leave_and_log(engine, Leave(returns, kind, leave.reboot_timeout_s if kind is StopKind.REBOOT else 0.0))
     else:
         log.info(
             "%s: stopping without leaving; other members will mark this node failed unless it returns soon", number.name
@@ -55,7 +55,7 @@ def signal_means_leave(number: int, leave: LeaveSection) -> bool:
     return leave.on_interrupt if number == signal.SIGINT else leave.on_terminate
 
 
-def leave_and_log(engine: Engine, command: Leave) -> None:
+def _leave_and_log(engine: Engine, command: Leave) -> None:
     """Start a graceful leave and log its error, if any. If the leave cannot start, stop the daemon."""
 
     def done(result: object, error: str) -> None:

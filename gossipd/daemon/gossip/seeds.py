@@ -25,12 +25,13 @@ from gossipd.daemon.gossip.join import is_own_endpoint
 from gossipd.daemon.gossip.seed_sources import expand_seed
 from gossipd.daemon.lifecycle import EXIT_GAVE_UP
 from gossipd.daemon.log.notices import describe_failure
-from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
+from gossipd.daemon.log.throttle import Throttle
 from gossipd.daemon.net.resolver import LookupFailure, resolve_all
 from gossipd.daemon.tasks import open_tasks
 from gossipd.errors import GossipdError
 
 WARNING_INTERVAL_S = 600.0  # Seeds that fail with the same error are logged once in this time.
+PAUSE_FACTORS = 0.8, 1.2  # Each pause between look-ups is multiplied by a random factor in this range.
 
 log = logging.getLogger("gossipd.gossiper")
 
@@ -214,23 +215,12 @@ class Seeds:
             else:
                 backoff_s = min(2 * backoff_s, longest_s)
                 pause_s = backoff_s
-            pause_s *= self._rng.uniform(0.8, 1.2)
+            pause_s *= self._rng.uniform(*PAUSE_FACTORS)
             seed.next_lookup = self._engine.clock() + pause_s
             if failures >= QUIET_ATTEMPTS:
-                self._warn_unreachable(seed, error, pause_s)
+                line = f"seed not reached, trying again seed={seed.text} error={error!r} in_s={pause_s:.1f}"
+                self._warnings.log(log, logging.WARNING, line, error, self._engine.clock())
             await trio.sleep(pause_s)
-
-    def _warn_unreachable(self, seed: Seed, error: str, pause_s: float) -> None:
-        """Log that a seed fails, unless the same error was logged within WARNING_INTERVAL_S."""
-        suppressed = self._warnings.admit(error, self._engine.clock())
-        if suppressed is not None:
-            log.warning(
-                "seed not reached, trying again seed=%s error=%r in_s=%.1f%s",
-                seed.text,
-                error,
-                pause_s,
-                suppressed_suffix(suppressed),
-            )
 
     async def _resolve(self, seed: Seed) -> list[Address]:
         """Return the seed's addresses except this node's own, and record the look-up errors in the seed."""

@@ -108,12 +108,5 @@ class NodeLog:
     def internal_error(self, error: Exception, now: float) -> None:
         """Log an unexpected exception with its traceback, at most once a minute for each place in the code."""
         place = raise_location(error)
-        suppressed = self._errors.admit(place, now)
-        if suppressed is not None:
-            log.error(
-                "internal error, input dropped place=%s error=%s%s",
-                place,
-                type(error).__name__,
-                suppressed_suffix(suppressed),
-                exc_info=error,
-            )
+        line = f"internal error, input dropped place={place} error={type(error).__name__}"
+        self._errors.log(log, logging.ERROR, line, place, now, exc_info=error)

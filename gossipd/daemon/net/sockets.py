@@ -12,7 +12,7 @@ import struct
 import sys
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -20,7 +20,7 @@ from typing import Any
 
 import trio
 
-from gossipd.core.addresses import Address, format_address
+from gossipd.core.addresses import ANY_IP6, Address, format_address, pack_ip
 from gossipd.daemon.net.interfaces import LINK_LOCAL_PREFIXES
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
@@ -202,20 +202,18 @@ class UdpPort:
 
         If entries may remain after REFUSALS_MAX of them, `has_errors` stays True.
         """
-        self.has_errors = False
-        return list(self._read_error_queue())
-
-    def _read_error_queue(self) -> Iterator[Address]:
-        """Read up to REFUSALS_MAX entries of the error queue, and yield the destination of each refused datagram."""
+        refused: list[Address] = []
         for _ in range(REFUSALS_MAX):
             try:
                 _, ancillary, _, destination = self._sock.recvmsg(0, _ANCILLARY_BYTES_MAX, socket.MSG_ERRQUEUE)
             except OSError:
-                return
+                self.has_errors = False
+                return refused
             for level, kind, data in ancillary:
                 if (level, kind) in _ERROR_MESSAGE_TYPES and destination and is_port_unreachable(data, destination[0]):
-                    yield from_sockaddr(destination)
+                    refused.append(from_sockaddr(destination))
         self.has_errors = True
+        return refused
 
     def close(self) -> None:
         self._sock.close()
@@ -235,7 +233,7 @@ def is_port_unreachable(extended_error: bytes, destination: str) -> bool:
         return False
     family = int.from_bytes(offender[:2], sys.byteorder)
     offender_ip = offender[4:8] if family == socket.AF_INET else offender[8:24]
-    return offender_ip == _pack_host(destination)
+    return offender_ip == pack_ip(destination)
 
 
 def from_sockaddr(sockaddr: Any) -> Address:
@@ -257,11 +255,6 @@ def _to_sockaddr(address: Address) -> tuple[Any, ...]:
     """Convert `address` to a tuple for `bind`. A scope `%N` moves to its own field, since Python ignores the suffix."""
     host, _, scope = address[0].partition("%")
     return (host, address[1], 0, int(scope)) if scope.isdecimal() else address
-
-
-def _pack_host(host: str) -> bytes:
-    """Return the 4 or 16 bytes of a numeric address, ignoring its scope."""
-    return socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host.partition("%")[0])
 
 
 class TcpListener:
@@ -409,7 +402,7 @@ def create_and_bind(kind: int, address: Address) -> socket.socket:
         if kind == socket.SOCK_STREAM:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if v6:
-            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, address[0] != "::")
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, address[0] != ANY_IP6)
         sock.bind(_to_sockaddr(address))
     except BaseException:
         sock.close()

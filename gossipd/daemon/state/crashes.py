@@ -18,7 +18,7 @@ import trio
 
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import RECURRENCE_WINDOW_S, RECURRENCES_KEPT, Fault, quiet_time_s
-from gossipd.daemon.state.files import read_small_file, replace_file
+from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
 from gossipd.daemon.system.boot import booted_at
 from gossipd.daemon.system.threads import in_thread
@@ -89,7 +89,7 @@ class CrashRecord:
                 was_reset = os.stat(self._path).st_mtime < booted_at()
                 restarts = sorted([*recent, -wall_time if was_reset else wall_time], key=abs)[-RECURRENCES_KEPT:]
             if not self._is_removed:
-                replace_file(self._path, json.dumps(restarts).encode(), 0o600)
+                replace_file(self._path, json.dumps(restarts).encode(), FILE_MODE)
             return restarts
 
     def _remove(self) -> None:

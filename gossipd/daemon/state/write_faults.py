@@ -1,4 +1,4 @@
-"""The faults of the files in which the daemon keeps its state."""
+"""What the daemon reports and advises when one of its state files is unwritable, removed or damaged."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager
 from shlex import quote
 
 from gossipd.daemon.health.faults import Fault, Faults, shortage_fault
+from gossipd.errors import ConfigError
 from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause
 
@@ -37,6 +38,23 @@ def damaged_snapshot_fault(path: str) -> Fault:
         command(f"rm {quote(path)}; systemctl restart gossipd"),
     )
     return Fault(TroubleCause.DISK, f"{path} is damaged, so this node may have forgotten its cluster", advice)
+
+
+def lost_keyring_error(path: str, cause: str) -> ConfigError:
+    """Return the error of a node that cannot start: its `cause`, and how to get a keyring at `path` again.
+
+    A node that waits for an invitation gets a key of its own. Without one, it would contact its peers in plaintext.
+    """
+    install = f"install -o {os.geteuid()} -g {os.getegid()} -m 600 /dev/stdin {quote(path)}"
+    return ConfigError(
+        f"{cause}\n"
+        "to join again, copy the keyring of any member, and start gossipd:\n"
+        f"  ssh root@MEMBER cat {quote(path)} | {install}\n"
+        "or give this node a temporary key, and then use gossipctl invite on a member and gossipctl accept here:\n"
+        f"""  printf '["%s"]' "$(gossipctl keygen)" | {install}\n"""
+        "only if this node is meant to run without encryption:\n"
+        f"  echo '[]' | {install}"
+    )
 
 
 def writing(faults: Faults, path: str) -> AbstractContextManager[None]:

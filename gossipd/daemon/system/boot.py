@@ -1,4 +1,4 @@
-"""Finds out when the machine has booted."""
+"""Finds out when the machine has booted, and for how long it has been suspended since."""
 
 from __future__ import annotations
 
@@ -15,3 +15,8 @@ def booted_at() -> float:
     with suppress(OSError):
         return max(moment, os.stat(CREATED_AT_BOOT).st_mtime)
     return moment
+
+
+def suspended_s() -> float:
+    """Return the total time for which this machine has been suspended since it booted."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()

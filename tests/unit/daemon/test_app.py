@@ -354,7 +354,7 @@ def test_a_node_starts_with_its_tags_and_those_of_its_services():
 
 @in_real_time
 async def test_a_daemon_starts_without_an_address_and_with_its_policy_for_name_conflicts(tmp_path, monkeypatch):
-    async def serve(config, frontend, engine, resources, root):
+    async def serve(config, frontend, engine, address, resources, root):
         assert not engine.has_address.is_set()
         engine.run_in_core(lambda now, out: out.append(NameLost("another node has it")))
 

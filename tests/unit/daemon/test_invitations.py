@@ -30,9 +30,9 @@ from gossipd.daemon.invitations import (
     REPLY_TIMEOUT_S,
     InvitationCommands,
     parse_inviter_address,
-    suspended_s,
 )
 from gossipd.daemon.state.snapshot import SnapshotWriter
+from gossipd.daemon.system.boot import suspended_s
 from gossipd.errors import CommandError
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import call_without_thread, in_virtual_time
@@ -696,7 +696,7 @@ async def test_the_failure_of_each_address_in_the_line_is_reported():
 
 def test_the_time_in_suspension_is_what_the_monotonic_clock_has_missed(monkeypatch):
     clocks = SimpleNamespace(CLOCK_BOOTTIME="boot", clock_gettime={"boot": 100.0}.get, monotonic=lambda: 70.0)
-    monkeypatch.setattr("gossipd.daemon.invitations.time", clocks)
+    monkeypatch.setattr("gossipd.daemon.system.boot.time", clocks)
     assert suspended_s() == 30.0
 
 
