@@ -8,9 +8,10 @@ from __future__ import annotations
 import sys
 
 from gossipd.ctl.cli.arguments import Arguments
+from gossipd.ctl.cli.member_lists import is_range, names_for
 from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import CommandFailed, Exit
-from gossipd.model.ranges import RangeError, names_for
+from gossipd.model.ranges import RangeError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -40,9 +41,11 @@ def reject_range(word: str, known: Collection[str], arguments: Arguments) -> Non
         names = names_for(word, members)
     except RangeError:
         return
-    if names == [word]:
+    if names == [word.strip()]:
         return
     example = next((name for name in names if name in members), None)
+    if example is None and not is_range(word):  # The name of a future member may have spaces.
+        return
     advice = f"; run it for one member at a time, such as {example!r}" if example else ", and it matches no member"
     raise CommandFailed(Exit.NO_MATCH, f"{arguments.name} needs one name, but {word!r} is a range or list{advice}")
 

@@ -14,7 +14,7 @@ from gossipd.errors import GossipdError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterable
+    from collections.abc import Callable, Iterable
 
     # The numbers that are allowed at each position of a pattern. It stands for all their combinations.
     Box = tuple[tuple[str, ...], ...]
@@ -168,19 +168,6 @@ def _same_padding(first: str, last: str) -> bool:
 
 def _is_padded(number: str) -> bool:
     return len(number) > 1 and number.startswith("0")
-
-
-def is_range(text: str) -> bool:
-    """Return True if `text` has any of the notation of ranges and lists, whether or not it is well-formed."""
-    return any(character in text for character in _SPECIAL)
-
-
-def names_for(word: str, known: Container[str]) -> list[str]:
-    """Return the names that a word on the command line stands for. Raises RangeError.
-
-    A `known` name stands for itself, even if it looks like a range.
-    """
-    return expand(word) if is_range(word) and word not in known else [word]
 
 
 def split_list(text: str, is_separator: Callable[[str], bool]) -> list[str]:

@@ -22,13 +22,14 @@ from gossipd.client.operations.forget import (
 )
 from gossipd.client.serf_errors import is_member_unknown
 from gossipd.ctl.cli.arguments import Arguments, UsageError
+from gossipd.ctl.cli.member_lists import is_range, names_for
 from gossipd.ctl.connection import connect
 from gossipd.ctl.member_names import suggest_members
 from gossipd.ctl.text.names import names_in_lines, names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, fit_prose, show, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.terminal import terminal_size
-from gossipd.model.ranges import RangeError, fold, name_order, names_for
+from gossipd.model.ranges import RangeError, fold, name_order
 
 NAME_LINES_MAX = 10  # on a terminal, the list of forgotten members is cut after this many lines
 INDENT = "    "
@@ -57,13 +58,14 @@ def run(arguments: Arguments) -> int:
     view = read_view(partial(connect, arguments))
     if is_single and words[0] in view.names:
         return _forget_one(words[0], arguments)
-    if is_single and view.forgets_many and _expand_ranges(words, view.names) == words:
+    names = _read_names(words, view.names)
+    if is_single and view.forgets_many and not is_range(words[0]) and not view.names.issuperset(names):
         try:  # The daemon may still search for a member that it has reaped.
             return _forget_one(words[0], arguments)
         except ClientError as error:
             if not is_member_unknown(error, words[0]):
                 raise
-    return _forget_selection(_select(view, words, failed_for_s), failed_for_s, arguments)
+    return _forget_selection(_select(view, names, failed_for_s), failed_for_s, arguments)
 
 
 def _is_listed(name: str, arguments: Arguments) -> bool:
@@ -89,9 +91,8 @@ def _forget_one(name: str, arguments: Arguments) -> int:
     return Exit.PARTIAL if silent else Exit.OK
 
 
-def _select(view: View, words: list[str], failed_for_s: float | None) -> Selection:
+def _select(view: View, names: list[str], failed_for_s: float | None) -> Selection:
     """Return the members that the command line selects. Raises CommandFailed if a safeguard refuses them."""
-    names = _expand_ranges(words, view.names)
     try:
         if failed_for_s is None:
             return select_by_name(view, names)
@@ -112,8 +113,11 @@ def _select(view: View, words: list[str], failed_for_s: float | None) -> Selecti
     return selection
 
 
-def _expand_ranges(words: list[str], known: set[str]) -> list[str]:
-    """Return the names that the arguments stand for, each once. Raises CommandFailed for a malformed range."""
+def _read_names(words: list[str], known: set[str]) -> list[str]:
+    """Return the names that the arguments stand for, each once. Raises CommandFailed for a malformed range.
+
+    Wildcards are not expanded, because only members that were named may be forgotten.
+    """
     names: dict[str, None] = {}
     for word in words:
         try:

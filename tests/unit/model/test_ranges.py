@@ -16,7 +16,6 @@ from gossipd.model.ranges import (
     fold,
     fold_within,
     name_order,
-    names_for,
 )
 
 # ClusterShell's `nodeset -f` prints the same for these names.
@@ -66,14 +65,6 @@ def test_expanding_keeps_the_written_order_and_takes_steps():
 
 def test_spaces_around_a_span_are_ignored_and_its_ends_may_be_equal():
     assert expand("web[ 3-3 , 08-12/4]") == ["web3", "web08", "web12"]
-
-
-@pytest.mark.parametrize(
-    ("word", "names"),
-    [("a,b", ["a", "b"]), ("a[1-2]", ["a1", "a2"]), ("a[1]", ["a[1]"]), ("a\\\\", ["a\\"]), ("", [""])],
-)
-def test_a_word_is_expanded_unless_it_is_plain_or_the_name_of_a_member(word, names):
-    assert names_for(word, known={"a[1]"}) == names
 
 
 def test_larger_ranges_come_first_and_numbered_names_before_others_with_the_same_start():

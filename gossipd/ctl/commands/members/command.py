@@ -6,7 +6,7 @@ import sys
 from time import sleep, time
 
 from gossipd.base.text import format_duration, printable, rfc3339
-from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member
+from gossipd.client.blocking import ClientError, ConnectionLost, Member
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
@@ -92,7 +92,10 @@ def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[str], str]:
         except ConnectionLost:
             validate_expressions([status, name, *tags.values()])
             raise
-        names = _requested_names(arguments, client)
+        names = [word for word in arguments.words if "=" not in word]
+        if names and not {member.name for member in members}.issuperset(names):
+            cluster = client.members() if status or name or tags else members
+            names = _read_names(names, {member.name for member in cluster}, arguments)
         state = DaemonState(client.stats())
     warning = ""
     if state.isolated_s is not None:
@@ -105,18 +108,15 @@ def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[str], str]:
     return members, names, warning
 
 
-def _requested_names(arguments: Arguments, client: Client) -> list[str]:
-    """Return the names that the arguments other than KEY=REGEX stand for. A malformed range counts as one name."""
-    words = [word for word in arguments.words if "=" not in word]
-    if not words:
-        return []
-    from gossipd.model.ranges import RangeError, is_range, names_for
+def _read_names(words: list[str], known: set[str], arguments: Arguments) -> list[str]:
+    """Return the names that the words stand for. A malformed range counts as one name."""
+    from gossipd.ctl.cli.member_lists import names_for
+    from gossipd.model.ranges import RangeError
 
-    known = {member.name for member in client.members()} if any(map(is_range, words)) else set()
     names = []
     for word in words:
         try:
-            names += names_for(word, known)
+            names += names_for(word, known, wildcards=True)
         except RangeError as error:
             arguments.warn(f"{word!r} is neither a member nor a range like 'web[1-3],db1': {error}")
             names.append(word)
