@@ -5,26 +5,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Generator, Mapping
-from typing import Any, Protocol
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 
-from gossipd.client.daemon_state import DaemonState
 from gossipd.client.services import services_in
 from gossipd.errors import CommandError
 from gossipd.model.services.tags import DRAIN_ALL, DRAIN_PREFIX, SERVICE_PREFIX, YES, ServiceState
-
-Steps = Generator[Any, Any, list[str]]
-"""Yields what each call of a client returns, and receives the call's result. The trio client awaits it in between.
-
-The clients pass a CommandError from the steps on as ClientError.
-"""
-
-
-class _Client(Protocol):
-    """The calls of either client that the steps make."""
-
-    def stats(self) -> object: ...
-    def change_tags(self, changes: dict[str, str] | None = None, delete: list[str] | None = None) -> object: ...
 
 
 class UnknownServices(CommandError):
@@ -56,20 +42,13 @@ class StillDrained(CommandError):
         self.command = command
 
 
-def drain_steps(client: _Client, names: Collection[str]) -> Steps:
-    """Carry out `Calls.drain`."""
-    before = DaemonState((yield client.stats()))
-    yield client.change_tags(tags_to_set(before.tags, names))
-    after = DaemonState((yield client.stats()))
-    return verify_drained(after.tags, names)
-
-
-def undrain_steps(client: _Client, names: Collection[str]) -> Steps:
-    """Carry out `Calls.undrain`."""
-    before = DaemonState((yield client.stats()))
-    yield client.change_tags(delete=tags_to_delete(before.tags, names))
-    after = DaemonState((yield client.stats()))
-    return verify_undrained(after.tags, names)
+@contextmanager
+def refusals_as(exception: type[Exception]) -> Iterator[None]:
+    """Pass the errors of these rules on as `exception`, because a call of a client raises only ClientError."""
+    try:
+        yield
+    except CommandError as error:
+        raise exception(str(error)) from None
 
 
 def tags_to_set(tags: Mapping[str, str], names: Collection[str]) -> dict[str, str]:

@@ -9,7 +9,7 @@ say whether a body follows, so the client has to know that from the command and 
 from __future__ import annotations
 
 from gossipd.base.cpython import deque
-from gossipd.client.calls import ClientError
+from gossipd.client.calls import UNKNOWN_TO_SERF, ClientError, JoinFailed, Unsupported
 from gossipd.client.msgpack import NOTHING, Reader, pack
 
 TYPE_CHECKING = False
@@ -18,16 +18,30 @@ if TYPE_CHECKING:  # importing these would take longer than the call
 
     from gossipd.client.calls import Body, T
 
+READ_BYTES = 1 << 16
+"""The maximum number of bytes that one read takes from the socket."""
+RETRY_S = 0.02
+"""The pause between attempts to connect while the daemon's listen queue is full."""
 WAITING_MAX = 1 << 16
 """How many unread records a stream queues. Further ones are dropped, because each may take 1 KB of memory."""
 
 
+def greetings(own_view: bool, auth_key: str) -> list[tuple[str, Body]]:
+    """Return the requests that open a session, as (command, body): the handshake, then "auth" if there is a key."""
+    handshake: Body = {"Version": 1}
+    if own_view:
+        handshake["View"] = "gossipd"
+    requests = [("handshake", handshake)]
+    if auth_key:
+        requests.append(("auth", {"AuthKey": auth_key}))
+    return requests
+
+
 class Reply:
-    """The reply to one request. `error` and `body` are valid once `done` is true."""
+    """The reply to a request for `command`. `error` and `body` are valid once `done` is true."""
 
-    __slots__ = ("has_body", "error", "body", "done")
-
-    def __init__(self, has_body: bool) -> None:
+    def __init__(self, command: str, has_body: bool) -> None:
+        self.command = command
         self.has_body = has_body  # whether replies to this command normally have a body
         self.error = ""
         self.body: Body = {}
@@ -38,11 +52,27 @@ class Reply:
         self.body = body
         self.done = True
 
+    def result(self, read: Callable[[Body], T]) -> T:
+        """Return the call's result, `read(body)`, or raise the reply's error as ClientError.
+
+        A key command that failed on some members does not raise, because its body has the details. `read` then finds
+        the error under the key "Error".
+        """
+        if not self.error:
+            return read(self.body)
+        from gossipd.client.serf_errors import is_unsupported_command
+
+        if is_unsupported_command(self.error):
+            raise Unsupported(UNKNOWN_TO_SERF.get(self.command, self.error))
+        if self.command == "join":
+            raise JoinFailed(self.error)
+        if not self.body.get("NumNodes"):
+            raise ClientError(self.error)
+        return read({**self.body, "Error": self.error})
+
 
 class Records:
     """The queue of records that follow the reply to the streaming request `seq`, in order of arrival."""
-
-    __slots__ = ("seq", "waiting", "wanted")
 
     def __init__(self) -> None:
         self.seq = 0  # assigned when the request is made
@@ -81,7 +111,7 @@ class Session:
         """
         self._seq += 1
         seq = self._seq
-        reply = self._pending_replies[seq] = Reply(has_body)
+        reply = self._pending_replies[seq] = Reply(command, has_body)
         if records is not None:
             records.seq = seq
             self._streams[seq] = records

@@ -7,10 +7,10 @@ from operator import methodcaller as call
 
 import pytest
 
-from gossipd.client.calls import Calls, ClientError, greetings
+from gossipd.client.calls import Calls, ClientError
 from gossipd.client.msgpack import pack
 from gossipd.client.records import Answer, Event, Outcome
-from gossipd.client.session import Records, Session
+from gossipd.client.session import Records, Session, greetings
 from gossipd.re2.machine import Regex
 from gossipd.re2.parser import RegexError
 

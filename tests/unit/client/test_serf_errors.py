@@ -5,15 +5,18 @@ from __future__ import annotations
 import pytest
 
 from gossipd.client import serf_errors
-from gossipd.client.calls import UNKNOWN_TO_SERF, ClientError, Unsupported, no_body, result
+from gossipd.client.calls import UNKNOWN_TO_SERF, ClientError, Unsupported, no_body
 from gossipd.client.serf_errors import JoinFailure
+from gossipd.client.session import Reply
 from gossipd.core.serf.local_node import TAGS_NOT_SENT
 
 
 @pytest.mark.parametrize(("command", "text"), [("health", UNKNOWN_TO_SERF["health"]), ("new", "Unsupported command")])
 def test_an_unknown_command_has_an_exception_of_its_own(command, text):
+    reply = Reply(command, has_body=False)
+    reply.error = "Unsupported command"
     with pytest.raises(Unsupported) as raised:
-        result(command, "Unsupported command", {}, no_body)
+        reply.result(no_body)
     assert str(raised.value) == text
 
 
