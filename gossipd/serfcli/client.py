@@ -1,6 +1,6 @@
 """The client commands of `serf`: all commands except `agent` and `version`.
 
-Each `run_` function implements one command and returns its exit status. It raises UsageError, CommandFailed or
+Each `run_` function implements one command. If that fails, it raises UsageError, CommandFailed or
 ClientError for `main.py` to print. Scripts parse the output, so its wording must stay as it is.
 """
 
@@ -14,15 +14,7 @@ from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost,
 from gossipd.client.calls import PING_QUERY, no_body
 from gossipd.client.session import Records
 from gossipd.serfcli.flags import Flags
-from gossipd.serfcli.output import (
-    EXIT_FAILED,
-    EXIT_OK,
-    CommandFailed,
-    UsageError,
-    format_columns,
-    print_json,
-    print_out,
-)
+from gossipd.serfcli.output import CommandFailed, UsageError, format_columns, print_json, print_out
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -76,34 +68,31 @@ def connect(flags: Flags) -> SerfClient:
 # The agent and its cluster
 
 
-def run_join(flags: Flags) -> int:
+def run_join(flags: Flags) -> None:
     """Run `serf join`: make the agent join the members at the given addresses."""
     if not flags.positional:
         raise UsageError("At least one address to join must be specified.")
     with connect(flags) as client:
         count = client.join(flags.positional, replay=flags.get("replay", False))
     print_out(f"Successfully joined cluster by contacting {count} nodes.")
-    return EXIT_OK
 
 
-def run_leave(flags: Flags) -> int:
+def run_leave(flags: Flags) -> None:
     """Run `serf leave`: make the agent leave the cluster and stop."""
     with connect(flags) as client:
         client.leave()
     print_out("Graceful leave complete")
-    return EXIT_OK
 
 
-def run_force_leave(flags: Flags) -> int:
+def run_force_leave(flags: Flags) -> None:
     """Run `serf force-leave`: mark a failed member as left and, with -prune, remove it from the member list."""
     if len(flags.positional) != 1:
         raise UsageError("A node name must be specified to force leave.")
     with connect(flags) as client:
         client.force_leave(flags.positional[0], prune=flags.get("prune", False))
-    return EXIT_OK
 
 
-def run_tags(flags: Flags) -> int:
+def run_tags(flags: Flags) -> None:
     """Run `serf tags`: set and delete tags of the agent."""
     changes = flags.get_tags("set")
     delete = flags.get_list("delete")
@@ -112,24 +101,22 @@ def run_tags(flags: Flags) -> int:
     with connect(flags) as client:
         client.change_tags(changes, delete)
     print_out("Successfully updated agent tags")
-    return EXIT_OK
 
 
-def run_info(flags: Flags) -> int:
+def run_info(flags: Flags) -> None:
     """Run `serf info`: print the agent's statistics, sorted by section and key."""
     with connect(flags) as client:
         stats = client.stats()
     sections = {name: dict(sorted(stats[name].items())) for name in sorted(stats) if name != "handler_failures"}
     if wants_json(flags):
         print_json(sections)
-        return EXIT_OK
+        return
     print_out(
         "\n".join(
             f"{name}:" + "".join(f"\n\t{key} = {value}" for key, value in section.items())
             for name, section in sections.items()
         )
     )
-    return EXIT_OK
 
 
 def wants_json(flags: Flags) -> bool:
@@ -140,7 +127,7 @@ def wants_json(flags: Flags) -> bool:
     return format == "json"
 
 
-def run_rtt(flags: Flags) -> int:
+def run_rtt(flags: Flags) -> None:
     """Run `serf rtt`: print the estimated round-trip time between two members, or between one and the agent."""
     names = list(flags.positional)
     if len(names) not in (1, 2):
@@ -156,7 +143,6 @@ def run_rtt(flags: Flags) -> int:
             coordinates.append(coordinate)
     rtt_ms = coordinates[0].rtt_s(coordinates[1]) * 1000
     print_out(f"Estimated {names[0]} <-> {names[1]} rtt: {rtt_ms:.3f} ms")
-    return EXIT_OK
 
 
 # Members
@@ -164,7 +150,7 @@ def run_rtt(flags: Flags) -> int:
 DEPRECATED_ROLE = "Deprecation warning: 'Role' has been replaced with 'Tags'"
 
 
-def run_members(flags: Flags) -> int:
+def run_members(flags: Flags) -> None:
     """Run `serf members`: list the members that match the filters, as a table or as JSON."""
     role = {"role": flags.get("role", "")} if flags.get("role", "") else {}
     if role:
@@ -178,7 +164,6 @@ def run_members(flags: Flags) -> int:
         print_json({"members": [_member_json(member) for member in members] or None})
     else:
         print_out(format_columns([_member_row(member, flags.get("detailed", False)) for member in members]))
-    return EXIT_OK
 
 
 def _member_row(member: Member, detailed: bool) -> str:
@@ -210,14 +195,13 @@ RELAY_FACTOR_MAX = 255
 """Serf's protocol stores the relay factor in one byte."""
 
 
-def run_event(flags: Flags) -> int:
+def run_event(flags: Flags) -> None:
     """Run `serf event`: send a user event to all members."""
     name, payload = _name_and_payload(flags, "An event")
     coalesce = flags.get("coalesce", True)
     with connect(flags) as client:
         client.send_event(name, payload, coalesce=coalesce)
     print_out(f"Event '{name}' dispatched! Coalescing enabled: {str(coalesce).lower()}")
-    return EXIT_OK
 
 
 def _name_and_payload(flags: Flags, subject: str) -> tuple[str, bytes | None]:
@@ -233,7 +217,7 @@ def _name_and_payload(flags: Flags, subject: str) -> tuple[str, bytes | None]:
     return words[0], to_bytes(words[1]) if len(words) == 2 else None
 
 
-def run_query(flags: Flags) -> int:
+def run_query(flags: Flags) -> None:
     """Run `serf query`: send a query and print the acks and responses until its deadline."""
     tags = flags.get_tags("tag")
     name, payload = _name_and_payload(flags, "A query")
@@ -241,7 +225,7 @@ def run_query(flags: Flags) -> int:
     if not 0 <= relay_factor <= RELAY_FACTOR_MAX:
         raise CommandFailed(f"Relay factor must be between 0 and {RELAY_FACTOR_MAX}")
     ack = not flags.get("no-ack", False)
-    print_results = _print_query_json if wants_json(flags) else _print_query_text
+    is_json = wants_json(flags)
     with connect(flags) as client:
         query = client.query(
             name,
@@ -254,10 +238,12 @@ def run_query(flags: Flags) -> int:
             whole_values=False,
         )
         try:
-            print_results(name, query, ack)
+            if is_json:
+                _print_query_json(query)
+            else:
+                _print_query_text(name, query, ack)
         except KeyboardInterrupt:
-            return EXIT_FAILED
-    return EXIT_OK
+            raise CommandFailed("") from None
 
 
 def _answers_until_disconnect(query: Query) -> Iterator[Answer]:
@@ -282,7 +268,7 @@ def _print_query_text(name: str, query: Query, ack: bool) -> None:
     print_out(f"Total Responses: {len(query.answered)}")
 
 
-def _print_query_json(name: str, query: Query, ack: bool) -> None:
+def _print_query_json(query: Query) -> None:
     """Wait for the query to end, and then print its acks and responses as one JSON object."""
     responses = {answer.node: _payload_text(answer) for answer in _answers_until_disconnect(query) if not answer.ack}
     print_json({"Acks": list(query.acked) or None, "Responses": dict(sorted(responses.items()))})
@@ -290,8 +276,7 @@ def _print_query_json(name: str, query: Query, ack: bool) -> None:
 
 def _payload_text(answer: Answer) -> str:
     """Return the payload of a response as text, or "" if it has none."""
-    payload = answer.payload or b""
-    return payload if isinstance(payload, str) else to_text(payload)
+    return to_text(answer.payload or b"")
 
 
 # Reachability
@@ -307,7 +292,7 @@ Troubleshooting tips:
 * Verify networking equipment is functional"""
 
 
-def run_reachability(flags: Flags) -> int:
+def run_reachability(flags: Flags) -> None:
     """Run `serf reachability`: ping all members with a query, and compare the acks with the live members."""
     verbose = flags.get("verbose", False)
     with connect(flags) as client:
@@ -324,24 +309,23 @@ def run_reachability(flags: Flags) -> int:
                     print_out(f"\tAck from '{answer.node}'")
                 reached.append(answer.node)
         except KeyboardInterrupt:
-            print_out("Test interrupted")
-            return EXIT_FAILED
+            raise CommandFailed("Test interrupted") from None
     if verbose:
         print_out(
             f"Query time: {monotonic() - started_at:.2f} sec, time to last response: {last_ack_at - started_at:.2f} sec"
         )
-    return _report_reachability(live, reached)
+    _report_reachability(live, reached)
 
 
-def _report_reachability(live: list[str], reached: list[str]) -> int:
-    """Print the result of the reachability test and return the exit status.
+def _report_reachability(live: list[str], reached: list[str]) -> None:
+    """Print the result of the reachability test, or raise it as CommandFailed.
 
     `live` are the names of the live members, and `reached` the senders of the acks. The test passes if their numbers
     are equal.
     """
     if len(reached) == len(live):
         print_out("Successfully contacted all live nodes")
-        return EXIT_OK
+        return
     if len(reached) > len(live):
         print_out("Received more acks than live nodes! Acks from non-live nodes:")
         names = [name for name in reached if name not in live]
@@ -350,8 +334,7 @@ def _report_reachability(live: list[str], reached: list[str]) -> int:
         print_out("Received less acks than live nodes! Missing acks from:")
         names = [name for name in live if name not in reached]
         hint = MISSING_ACKS_HINT
-    print_out("\n".join((*(f"\t{name}" for name in names), hint, TROUBLESHOOTING_TIPS)))
-    return EXIT_FAILED
+    raise CommandFailed("\n".join((*(f"\t{name}" for name in names), hint, TROUBLESHOOTING_TIPS)))
 
 
 # Keys
@@ -371,7 +354,7 @@ _KEY_ACTIONS = {
 }
 
 
-def run_keys(flags: Flags) -> int:
+def run_keys(flags: Flags) -> None:
     """Run `serf keys`: install, use, remove or list encryption keys on all members."""
     chosen = [name for name in _KEY_ACTIONS if flags.given.get(name)]
     if not chosen:
@@ -398,15 +381,13 @@ def run_keys(flags: Flags) -> int:
         print_out(
             "\n" + format_columns([f"{key} | [{count}/{result.nodes}]" for key, count in sorted(result.keys.items())])
         )
-    return EXIT_OK
 
 
-def run_keygen() -> int:
+def run_keygen() -> None:
     """Run `serf keygen`: print a new random encryption key in base64."""
     from binascii import b2a_base64
 
     print_out(b2a_base64(os.urandom(KEY_BYTES), newline=False).decode())
-    return EXIT_OK
 
 
 # Monitor
@@ -414,7 +395,7 @@ def run_keygen() -> int:
 MONITOR_ENDED = "\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed."
 
 
-def run_monitor(flags: Flags) -> int:
+def run_monitor(flags: Flags) -> None:
     """Run `serf monitor`: print the agent's log and events until Ctrl-C is pressed or the agent goes away."""
     level = flags.get("log-level", "INFO").upper()
     with connect(flags) as client:
@@ -425,10 +406,9 @@ def run_monitor(flags: Flags) -> int:
                 else:
                     print_out(str(record.get("Log") or "").removesuffix("\n"))
         except KeyboardInterrupt:
-            return EXIT_OK
+            pass
         except ConnectionLost:
-            print_out(MONITOR_ENDED)
-    return EXIT_FAILED
+            raise CommandFailed(MONITOR_ENDED) from None
 
 
 def _format_event(record: dict[str, Any]) -> str:

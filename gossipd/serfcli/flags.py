@@ -34,8 +34,6 @@ class FlagError(GossipdError):
 class Flags:
     """A parsed command line. `given` maps flag names to values, and `positional` has the arguments after the flags."""
 
-    __slots__ = ("given", "positional")
-
     def __init__(self, given: dict[str, object], positional: list[str]) -> None:
         self.given = given
         self.positional = positional

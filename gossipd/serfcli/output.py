@@ -18,7 +18,7 @@ class UsageError(Exception):
 
 
 class CommandFailed(GossipdError):
-    """The command failed. The message is printed as it is, without the usage text."""
+    """The command failed. The message, if any, is printed as it is, without the usage text."""
 
 
 def print_out(text: str) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from gossipd.serfcli.flags import BOOLEAN, DURATION, INTEGER, LIST, TEXT
 
-PROGRAM = "serf"
 COMMAND_HELP: dict[str, tuple[str, str]] = {
     "agent": ("[options]", "Run an agent: a member of the cluster"),
     "event": ("[options] name payload", "Send an event to all members"),
@@ -86,7 +85,7 @@ def flag_kinds(command: str) -> dict[str, str]:
 def command_usage(command: str) -> str:
     """Return the usage text of one command."""
     synopsis, summary = COMMAND_HELP[command]
-    lines = [f"Usage: {PROGRAM} {command} {synopsis}".rstrip(), "", f"  {summary}."]
+    lines = [f"Usage: serf {command} {synopsis}".rstrip(), "", f"  {summary}."]
     options = _flag_help(command)
     if options:
         width = max(len(example) for example, _ in options)
@@ -109,5 +108,5 @@ def _flag_help(command: str) -> list[tuple[str, str]]:
 def program_usage() -> str:
     """Return the usage text of the program, which lists its commands."""
     commands = [f"    {command:15} {summary}" for command, (_, summary) in COMMAND_HELP.items()]
-    heading = f"Usage: {PROGRAM} [--version] [--help] <command> [<args>]"
+    heading = "Usage: serf [--version] [--help] <command> [<args>]"
     return "\n".join([heading, "", "Available commands are:", *commands])
