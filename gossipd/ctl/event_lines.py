@@ -6,7 +6,9 @@ ranges, under one heading for each reason. A few events whose lines fit the term
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from time import localtime, strftime
+from typing import Any, NamedTuple
 
 from gossipd.base.text import display_width, format_duration, printable
 from gossipd.ctl import journal
@@ -17,11 +19,6 @@ from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.wrapping import wrap
 from gossipd.model.incidents import continues_incident
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from typing import Any
-
 KIND_WIDTH = len("member-failed")  # the longest kind, for aligning the columns
 INDENT = "    "
 TEXT_START_WIDTH = 20  # with less room after the time and the kind, a longer text begins on the next line
@@ -31,34 +28,23 @@ RANGE_LINES_MAX = 8  # the lines that the members of one incident may take for e
 SERVICE_PHRASES_MAX = 8  # the changes of services that are listed below those members
 
 
-class Change:
+class Change(NamedTuple):
     """An event about the members `names` at the Unix time `moment`.
 
     `details` is the end of its line. `gist` is a short form of that, which is equal for events that may be combined.
     `services` has the records of `journal.service_changes`, which are shown after either.
     """
 
-    __slots__ = ("details", "gist", "kind", "moment", "names", "services")
-
-    def __init__(
-        self,
-        moment: float,
-        kind: str,
-        names: list[str],
-        details: str,
-        gist: str,
-        services: Sequence[dict[str, Any]] = (),
-    ) -> None:
-        self.moment = moment
-        self.kind = kind
-        self.names = names
-        self.details = printable(details)
-        self.gist = printable(gist)
-        self.services = services
+    moment: float
+    kind: str
+    names: list[str]
+    details: str
+    gist: str
+    services: Sequence[dict[str, Any]] = ()
 
     def with_services(self, text: str) -> str:
-        """Return `text`, followed by what has happened to the members' services."""
-        return printable(journal.with_services(text, self.services, self.names))
+        """Return `text`, which may be empty, followed by what has happened to the members' services."""
+        return printable("; ".join(filter(None, [text, *journal.describe_services(self.services, self.names)])))
 
 
 class ChangeFormatter:
@@ -113,7 +99,7 @@ class ChangeFormatter:
         if (span_s := group[-1].moment - first.moment) >= 1:
             summary += f" in {format_duration(span_s)}"
         if explained := [change for change in group if change.gist]:
-            summary += f": {explained[0].gist}"
+            summary += f": {printable(explained[0].gist)}"
             if len(_names(explained)) < len(names):  # the journal has the reasons of only the first members
                 summary += f" ({len(_names(explained))} of them)"
         ranges, omitted = names_in_lines(names, width, RANGE_LINES_MAX, prefix=INDENT)
@@ -121,7 +107,7 @@ class ChangeFormatter:
         services = [line for phrase in phrases[:SERVICE_PHRASES_MAX] for line in wrap(printable(phrase), width, INDENT)]
         if omitted or len(phrases) > SERVICE_PHRASES_MAX or any(change.details != change.gist for change in group):
             self.has_cut = True
-        return self._headed(first, summary, width) + ranges + services
+        return self.headed(first, summary, width) + ranges + services
 
     def _single_lines(self, change: Change, width: int) -> list[str]:
         if self.fit([change], width):
@@ -132,13 +118,10 @@ class ChangeFormatter:
         line = GAP.join(filter(None, [name, gist]))
         if self._head_width(change) + display_width(line) <= width:
             return [self._head(change) + line]
-        return self._headed(change, name, width) + (wrap(gist, width, INDENT) if gist else [])
+        return self.headed(change, name, width) + (wrap(gist, width, INDENT) if gist else [])
 
-    def whole(self, change: Change, text: str, width: int) -> str:
+    def headed(self, change: Change, text: str, width: int) -> list[str]:
         """Return the time and kind of `change`, followed by all of the printable `text`, wrapped at words."""
-        return "".join(f"{line}\n" for line in self._headed(change, text, width))
-
-    def _headed(self, change: Change, text: str, width: int) -> list[str]:
         head = self._head(change)
         head_width = self._head_width(change)
         start_width = max(display_width(text.partition(" ")[0]), min(display_width(text), TEXT_START_WIDTH))
@@ -148,14 +131,23 @@ class ChangeFormatter:
         return [(head + first[head_width:]).rstrip(), *rest]
 
     def _head(self, change: Change) -> str:
-        kind = printable(change.kind).ljust(KIND_WIDTH)
-        if change.kind in COLORS and colors_wanted():
-            kind = colored(kind, COLORS[change.kind])
-        return strftime(self._time_format, localtime(change.moment)) + GAP + kind + GAP
+        return line_head(self._time_format, change.moment, change.kind, colors_wanted())
 
     def _head_width(self, change: Change) -> int:
-        moment = strftime(self._time_format, localtime(change.moment))
-        return display_width(moment + GAP + printable(change.kind).ljust(KIND_WIDTH) + GAP)
+        return display_width(line_head(self._time_format, change.moment, change.kind))
+
+
+def line_head(time_format: str, moment: float, kind: str, use_color: bool = False) -> str:
+    """Return the columns with which the line of every event begins: its local time and its kind."""
+    cell = printable(kind).ljust(KIND_WIDTH)
+    if use_color and kind in COLORS:
+        cell = colored(cell, COLORS[kind])
+    return strftime(time_format, localtime(moment)) + GAP + cell + GAP
+
+
+def change_line(moment: float, fields: dict[str, Any]) -> str:
+    """Format a journal event as one line of text that starts with its local date and time."""
+    return f"{line_head(journal.TIME_FORMAT, moment, fields['event'])}{_line(journal_change(moment, fields))}\n"
 
 
 def journal_change(moment: float, fields: dict[str, Any]) -> Change:
@@ -171,7 +163,8 @@ def history_lines(change: Change, width: int) -> str:
     if formatter.fit([change], width):
         return formatter.add(change, width) + formatter.flush(width)
     company = "with other members" if len(change.names) > 1 else ""
-    return formatter.whole(change, ": ".join(filter(None, [company, change.with_services(change.details)])), width)
+    text = ": ".join(filter(None, [company, change.with_services(change.details)]))
+    return "".join(f"{line}\n" for line in formatter.headed(change, text, width))
 
 
 def _line(change: Change) -> str:

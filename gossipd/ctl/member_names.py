@@ -6,6 +6,7 @@ A suggestion is only text. No command acts on a part of a name, because tomorrow
 from __future__ import annotations
 
 import sys
+from bisect import bisect_left
 
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.cli.member_lists import is_range, names_for
@@ -115,8 +116,6 @@ class _Members:
 
     def _span(self, beginning: str) -> tuple[int, int]:
         """Return the slice of the sorted names that have this beginning."""
-        from bisect import bisect_left
-
         return bisect_left(self._sorted, (beginning,)), bisect_left(self._sorted, (beginning + chr(sys.maxunicode),))
 
     def shortened_to(self, name: str) -> list[str]:

@@ -15,8 +15,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-Values = dict[str, str | bool | list[str]]
-
 TIMEOUT_MIN_S = 0.001  # a time limit of 0 would mean that there is none
 DURATION_MAX_S = 1e9  # about 31 years; longer durations overflow the system's timers
 # Nobody waits this long for a query, so in `query report --timeout 5 day`, the last word is the payload.
@@ -52,19 +50,11 @@ class Arguments:
     `has_literal_words` is True if the last of the `words` came after `--`.
     """
 
-    __slots__ = ("command", "words", "has_literal_words", "values", "warnings", "_on_warning")
-
-    def __init__(
-        self,
-        command: Command | None,
-        words: list[str],
-        values: Values,
-        on_warning: Callable[[str, str], None] | None,
-    ) -> None:
-        self.command = command
-        self.words = words
+    def __init__(self, on_warning: Callable[[str, str], None] | None = None) -> None:
+        self.command: Command | None = None
+        self.words: list[str] = []
         self.has_literal_words = False
-        self.values = values
+        self.values: dict[str, str | bool | list[str]] = {}
         self.warnings: list[str] = []
         self._on_warning = on_warning
 
@@ -228,7 +218,7 @@ def parse(argv: list[str], on_warning: Callable[[str, str], None] | None = None)
     With --help or --version, the command and its arguments are not checked and may be missing. `on_warning` is as for
     `Arguments`.
     """
-    arguments = Arguments(None, [], {}, on_warning)
+    arguments = Arguments(on_warning)
     known = options_of(None)
     rest = iter(argv)
     literal: list[str] = []
@@ -322,7 +312,9 @@ def _parse_option(word: str, rest: Iterator[str], known: dict[str, Option], argu
     if option is None:
         if arguments.command is None and any(name in options_of(command) for command in COMMANDS.values()):
             raise UsageError(f"option {name} must follow the command")
-        raise UsageError(_unknown_word_message("option", name, list(known)))
+        from gossipd.ctl.cli.suggestions import unknown_word
+
+        raise UsageError(unknown_word("option", name, list(known)))
     if option.kind == FLAG:
         if equals:
             raise UsageError(f"option {name} takes no value")
@@ -362,19 +354,9 @@ def _validate_argument_count(arguments: Arguments) -> None:
 
 def unknown_command_error(words: list[str]) -> UsageError:
     """Return the error for an unknown command, with a suggestion if possible. `words` includes its arguments."""
-    from gossipd.ctl.cli.suggestions import suggest_command
+    from gossipd.ctl.cli.suggestions import unknown_command
 
-    if command := suggest_command(words):
-        return UsageError(f"unknown command {words[0]!r}; run:", command)
-    return UsageError(_unknown_word_message("command", words[0], list(COMMANDS)))
-
-
-def _unknown_word_message(noun: str, word: str, known: list[str]) -> str:
-    """Return the error message for an unknown `word`, suggesting the most similar of the `known` words."""
-    from difflib import get_close_matches
-
-    similar = get_close_matches(word, known, n=1)
-    return f"unknown {noun} {word!r}" + (f"; did you mean {similar[0]}?" if similar else "")
+    return UsageError(*unknown_command(words))
 
 
 def parse_integer(text: str, name: str, minimum: int, maximum: int) -> int:

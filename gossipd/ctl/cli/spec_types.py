@@ -39,8 +39,6 @@ class Option:
     this, because an empty value usually comes from an unset shell variable.
     """
 
-    __slots__ = ("names", "metavar", "kind", "help", "choices", "hint", "may_be_empty")
-
     def __init__(
         self,
         names: str,
@@ -76,28 +74,18 @@ class Option:
 class Command:
     """A gossipctl command, such as `members`.
 
-    `module` names the module below `gossipd.ctl.commands` whose `run` function implements the command. `arguments` is
-    the synopsis of its positional arguments, and `hint` is what shell completion offers for them, such as MEMBERS.
+    `module` names the module below `gossipd.ctl.commands` whose `run` function implements the command, if that is not
+    its own name. `arguments` is the synopsis of its positional arguments, of which it takes `min_arguments` unless
+    `max_arguments` allows more. `hint` is what shell completion offers for them, such as MEMBERS.
     A command that can write JSON automatically gets the option --json.
     """
-
-    __slots__ = (
-        "name",
-        "summary",
-        "module",
-        "arguments",
-        "min_arguments",
-        "max_arguments",
-        "options",
-        "hint",
-    )
 
     def __init__(
         self,
         name: str,
         summary: str,
         *,
-        module: str,
+        module: str = "",
         arguments: str = "",
         min_arguments: int = 0,
         max_arguments: int = 0,
@@ -106,10 +94,10 @@ class Command:
     ) -> None:
         self.name = name
         self.summary = summary
-        self.module = module
+        self.module = module or name
         self.arguments = arguments
         self.min_arguments = min_arguments
-        self.max_arguments = max_arguments
+        self.max_arguments = max_arguments or min_arguments
         self.options = options
         self.hint = hint
         for option in options:

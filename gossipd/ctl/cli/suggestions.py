@@ -1,8 +1,11 @@
-"""Suggests the right command when a user tries a name from another tool, such as `ls` or `kick`."""
+"""Suggests the right command or option after a typing error, or for a name from another tool, such as `ls`."""
 
 from __future__ import annotations
 
+from difflib import get_close_matches
 from shlex import join
+
+from gossipd.ctl.cli.spec import COMMANDS
 
 ARGUMENTS = "{}"  # in a suggestion, stands for the arguments that the user gave
 
@@ -40,7 +43,15 @@ SUGGESTIONS = {
 }
 
 
-def suggest_command(words: list[str]) -> str:
-    """Return the command line to use instead of the unknown command and its arguments in `words`, or ""."""
+def unknown_command(words: list[str]) -> tuple[str, str]:
+    """Return the error for the unknown command and its arguments in `words`, and the command to run instead or ""."""
     word, *arguments = words
-    return SUGGESTIONS.get(word, "").replace(ARGUMENTS, join(arguments)).strip()
+    if word in SUGGESTIONS:
+        return f"unknown command {word!r}; run:", SUGGESTIONS[word].replace(ARGUMENTS, join(arguments)).strip()
+    return unknown_word("command", word, list(COMMANDS)), ""
+
+
+def unknown_word(noun: str, word: str, known: list[str]) -> str:
+    """Return the error message for an unknown `word`, suggesting the most similar of the `known` words."""
+    similar = get_close_matches(word, known, n=1)
+    return f"unknown {noun} {word!r}" + (f"; did you mean {similar[0]}?" if similar else "")

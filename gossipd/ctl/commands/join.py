@@ -3,10 +3,32 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import JoinFailed
+from gossipd.client.serf_errors import JoinFailure, classify_join_failure
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import CommandFailed, Exit, show_message, warn
 from gossipd.ctl.text.progress import Progress
+
+# For each known reason, the advice and the command that ends it.
+ADVICE = {
+    JoinFailure.ONLY_REMOTE_ENCRYPTED: (
+        "the cluster is encrypted, so this node needs an invitation. On a member, run:",
+        "gossipctl invite",
+    ),
+    JoinFailure.ONLY_LOCAL_ENCRYPTED: (
+        "the other node has no encryption key, so it needs an invitation. If you trust it, run on this node:",
+        "gossipctl invite",
+    ),
+    JoinFailure.KEY_MISMATCH: (
+        "the other node has a different encryption key, or none, so the new machine needs an invitation. "
+        "If you trust it, run on a member:",
+        "gossipctl invite",
+    ),
+    JoinFailure.CONNECTION_CLOSED: (
+        "the other node closed the connection: check the port, and that encryption.label is the same on both nodes",
+        "",
+    ),
+}
 
 
 def run(arguments: Arguments) -> int:
@@ -32,29 +54,8 @@ def run(arguments: Arguments) -> int:
 
 def _with_advice(error: JoinFailed) -> CommandFailed:
     """Return the error to report for a failed join, with advice if the reason is a known one."""
-    from gossipd.client.serf_errors import JoinFailure, classify_join_failure
-
-    advice = {
-        JoinFailure.ONLY_REMOTE_ENCRYPTED: (
-            "the cluster is encrypted, so this node needs an invitation. On a member, run:",
-            "gossipctl invite",
-        ),
-        JoinFailure.ONLY_LOCAL_ENCRYPTED: (
-            "the other node has no encryption key, so it needs an invitation. If you trust it, run on this node:",
-            "gossipctl invite",
-        ),
-        JoinFailure.KEY_MISMATCH: (
-            "the other node has a different encryption key, or none, so the new machine needs an invitation. "
-            "If you trust it, run on a member:",
-            "gossipctl invite",
-        ),
-        JoinFailure.CONNECTION_CLOSED: (
-            "the other node closed the connection: check the port, and that encryption.label is the same on both nodes",
-            "",
-        ),
-    }
     failure = classify_join_failure(error)
     if failure is None:
         return CommandFailed(Exit.ERROR, f"could not join: {error}")
-    text, command = advice[failure]
+    text, command = ADVICE[failure]
     return CommandFailed(Exit.ERROR, f"could not join: {error}; {text}", command)

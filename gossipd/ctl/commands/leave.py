@@ -12,15 +12,11 @@ from gossipd.ctl.text.progress import Progress
 
 def run(arguments: Arguments) -> int:
     """Run `leave` or `force-leave`, and return the exit status."""
-    command = {"leave": _leave, "force-leave": _force_leave}[arguments.name]
     with connect(arguments) as client:
-        return command(client, arguments)
-
-
-def _leave(client: Client, arguments: Arguments) -> int:
-    """Make the daemon leave the cluster and stop, and return the exit status."""
-    with Progress(lambda: "leaving the cluster"):
-        client.leave()
+        if arguments.name == "force-leave":
+            return _force_leave(client, arguments)
+        with Progress(lambda: "leaving the cluster"):
+            client.leave()
     show(arguments, {"left": True}, "left the cluster permanently\n")
     return Exit.OK
 

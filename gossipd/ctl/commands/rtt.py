@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from gossipd.base.text import printable
-from gossipd.client.blocking import Client
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect
+from gossipd.ctl.member_names import reject_range, suggest_members
 from gossipd.ctl.text.output import CommandFailed, Exit, show
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.ctl.text.wrapping import fill_lines
@@ -22,8 +22,11 @@ def run(arguments: Arguments) -> int:
         for name in names:
             coordinate = client.coordinate(name)
             if coordinate is None:
+                known = [member.name for member in client.members()]
+                reject_range(name, known, arguments)
+                suggestion = "" if name in known else suggest_members([name], known)
                 error = f"no coordinate for {name!r}: unknown member, or not measured yet"
-                raise CommandFailed(Exit.NO_MATCH, error + _suggest_member(client, name, arguments))
+                raise CommandFailed(Exit.NO_MATCH, error + suggestion)
             coordinates.append(coordinate)
     rtt_ms = coordinates[0].rtt_s(coordinates[1]) * 1000
     show(arguments, {"nodes": names, "rtt_ms": round(rtt_ms, 6)}, _format_estimate(names, rtt_ms))
@@ -35,12 +38,3 @@ def _format_estimate(names: list[str], rtt_ms: float) -> str:
     parts = [printable(names[0]), f"<-> {printable(names[1])}:", f"{rtt_ms:.3f} ms"]
     size = terminal_size()
     return "".join(f"{line}\n" for line in (fill_lines(parts, size[0], "") if size else [" ".join(parts)]))
-
-
-def _suggest_member(client: Client, name: str, arguments: Arguments) -> str:
-    """Return the suggestion for `name` if no member has it, or "". Raises CommandFailed if it is a range."""
-    from gossipd.ctl.member_names import reject_range, suggest_members
-
-    known = [member.name for member in client.members()]
-    reject_range(name, known, arguments)
-    return "" if name in known else suggest_members([name], known)

@@ -12,6 +12,7 @@ from time import monotonic
 
 from gossipd.base.text import printable, to_bytes
 from gossipd.ctl.cli.arguments import Arguments, CommandLineError
+from gossipd.ctl.text.terminal import terminal_size
 
 
 class Exit:
@@ -74,8 +75,6 @@ def warn_verbatim(text: str, command: str = "") -> None:
 
     A `command` follows the text in one piece, so that it can be copied.
     """
-    from gossipd.ctl.text.terminal import terminal_size
-
     if size := terminal_size(sys.stderr):
         write_error(wrap_prose(text, size[0], PREFIX, command))
     else:
@@ -109,8 +108,6 @@ def show_message(arguments: Arguments, record: object, text: str) -> None:
 
 def fit_prose(text: str) -> str:
     """Return the printable lines of `text`, wrapped at words if standard output is a terminal."""
-    from gossipd.ctl.text.terminal import terminal_size
-
     size = terminal_size(sys.stdout)
     return text if size is None else "".join(wrap_prose(line, size[0]) for line in text.splitlines())
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from binascii import b2a_base64
+
 from gossipd.base.text import printable, to_text
 
 
@@ -15,8 +17,6 @@ def payload_json(payload: bytes | None) -> dict[str, str | None]:
     try:
         return {"payload": payload.decode(), "payload_base64": None}
     except UnicodeDecodeError:
-        from binascii import b2a_base64
-
         return {"payload": None, "payload_base64": b2a_base64(payload, newline=False).decode()}
 
 

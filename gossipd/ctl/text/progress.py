@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import os
 import select
 import sys
@@ -117,8 +118,6 @@ def exit_when_reader_closes() -> None:
     Otherwise `gossipctl events | head -1` would keep running until the next event. The caller must flush its output
     after each write, because the exit flushes nothing.
     """
-    import atexit
-
     raise_on_lost_output()
     poller = select.poll()
     try:

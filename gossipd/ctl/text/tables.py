@@ -7,6 +7,7 @@ from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.text.columns import KEEP, TEXT, align, table_width
 from gossipd.ctl.text.output import DIM, colored, colors_wanted
 from gossipd.ctl.text.terminal import PROMPT_ROWS, terminal_size
+from gossipd.ctl.text.wrapping import wrap
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -48,7 +49,6 @@ def note_on_cuts(losses: str, width: int, arguments: Arguments | None, without: 
     if not losses:
         return ""
     from gossipd.ctl.cli.quoting import command_line
-    from gossipd.ctl.text.wrapping import wrap
 
     command = command_line(arguments, without) if arguments else ""
     if command and display_width(f"{command} | cat") <= width:

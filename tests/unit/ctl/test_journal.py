@@ -8,9 +8,9 @@ from datetime import datetime
 import pytest
 
 from gossipd.ctl.cli.arguments import parse
+from gossipd.ctl.event_lines import change_line
 from gossipd.ctl.journal import (
     change_json,
-    change_line,
     daemon_match,
     future_warning,
     may_read_system_journal,

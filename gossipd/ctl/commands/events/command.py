@@ -4,28 +4,29 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from difflib import get_close_matches
 from itertools import islice
-from time import localtime, monotonic, strftime, time
+from queue import Empty, Queue
+from shlex import quote
+from threading import Thread
+from time import monotonic, time
 
 from gossipd.base.text import printable, rfc3339
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Event, Member
 from gossipd.client.operations.reconnection import reconnect
+from gossipd.client.serf_errors import is_invalid_event_filter
 from gossipd.ctl import journal
 from gossipd.ctl.cli.arguments import Arguments, UsageError, options_of
 from gossipd.ctl.commands.members.command import member_json, tags_text
 from gossipd.ctl.connection import connect, is_local_daemon
-from gossipd.ctl.event_lines import KIND_WIDTH, Change, ChangeFormatter, journal_change
-from gossipd.ctl.text.output import COLORS, CommandFailed, Exit, colored, colors_wanted, json_line, warn
+from gossipd.ctl.event_lines import Change, ChangeFormatter, change_line, journal_change, line_head
+from gossipd.ctl.text.output import CommandFailed, Exit, colors_wanted, json_line, warn
 from gossipd.ctl.text.payload import payload_json, payload_lines
 from gossipd.ctl.text.progress import exit_when_reader_closes
 from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.tables import note_on_cuts
 from gossipd.ctl.text.terminal import COLUMNS_DEFAULT, terminal_size
 from gossipd.ctl.text.wrapping import fill_lines
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from queue import Queue
 
 COUNT_MAX = 10**9  # the upper limit of --count
 KINDS_WITH_REASON = ("member-failed", "member-leave", "isolated", "reconnected")  # their lines show the reason
@@ -70,8 +71,6 @@ def run(arguments: Arguments) -> int:
 
 def _show_on_terminal(events: Iterator[Event], arguments: Arguments) -> None:
     """Print the events on a terminal. Member events whose lines do not fit are delayed briefly, and combined."""
-    from queue import Empty
-
     arrivals = _read_in_background(events)
     formatter = ChangeFormatter(TIME_FORMAT)
     has_explained = False
@@ -111,9 +110,6 @@ def _show_on_terminal(events: Iterator[Event], arguments: Arguments) -> None:
 
 def _read_in_background(events: Iterator[Event]) -> Queue[Event | Exception | None]:
     """Return a queue that a thread fills with the events, and finally with None or the exception that ended them."""
-    from queue import Queue
-    from threading import Thread
-
     arrivals: Queue[Event | Exception | None] = Queue(WAITING_EVENTS_MAX)
 
     def read() -> None:
@@ -189,7 +185,7 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
             elif arguments.json:
                 sys.stdout.write(json_line(journal.change_json(*change)))
             else:
-                sys.stdout.write(journal.change_line(*change))
+                sys.stdout.write(change_line(*change))
             count += 1
     except FileNotFoundError:
         raise ClientError("option --since needs journalctl, which is not installed") from None
@@ -242,8 +238,6 @@ def _subscribe(client: Client, arguments: Arguments) -> Iterator[Event]:
     try:
         return client.events(*kinds, watch=not may_respond)
     except ClientError as error:
-        from gossipd.client.serf_errors import is_invalid_event_filter
-
         if is_invalid_event_filter(error):
             raise UsageError(
                 f"option --type: {', '.join(kinds)}: unknown kind of event{_suggest_kinds(arguments)}"
@@ -253,9 +247,6 @@ def _subscribe(client: Client, arguments: Arguments) -> Iterator[Event]:
 
 def _suggest_kinds(arguments: Arguments) -> str:
     """Return "; did you mean --type KINDS?" with the values of --type corrected, or "" if there is no good guess."""
-    from difflib import get_close_matches
-    from shlex import quote
-
     known = options_of(arguments.command)["--type"].hint
     spellings = {kind.removeprefix("member-"): kind for kind in known} | KIND_SYNONYMS
     given = [kind for text in arguments.texts("type") for kind in text.split(",")]
@@ -275,22 +266,19 @@ def _format_event(event: Event, use_color: bool, width: int | None = None) -> st
 
     If `width` is given, a payload is wrapped at its spaces. It is data, so nothing in it is treated as a command.
     """
-    kind = printable(event.kind).ljust(KIND_WIDTH)
-    if use_color and event.kind in COLORS:
-        kind = colored(kind, COLORS[event.kind])
-    moment = strftime(TIME_FORMAT, localtime(time()))
+    head = line_head(TIME_FORMAT, time(), event.kind, use_color)
     if event.members:
         return "".join(
-            f"{moment}  {kind}  {printable(member.name)}  {member.address}{_describe_change(event.kind, member)}\n"
+            f"{head}{printable(member.name)}  {member.address}{_describe_change(event.kind, member)}\n"
             for member in event.members
         )
     payload = "\\n".join(payload_lines(event.payload))
     text = f"{printable(event.name)}  {payload}".rstrip()
     if width is not None:
-        margin = " " * len(f"{moment}  {printable(event.kind):{KIND_WIDTH}}  ")
+        margin = " " * len(line_head(TIME_FORMAT, time(), event.kind))
         lines = fill_lines((margin + text).expandtabs()[len(margin) :].split(" "), width, margin)
         text = "\n".join(line.rstrip() for line in lines)[len(margin) :]
-    return f"{moment}  {kind}  {text}".rstrip() + "\n"
+    return f"{head}{text}".rstrip() + "\n"
 
 
 def _describe_change(kind: str, member: Member) -> str:

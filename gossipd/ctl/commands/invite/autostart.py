@@ -6,6 +6,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from errno import EACCES, EPERM
+from subprocess import run
 
 from gossipd.client.blocking import Client, Unreachable
 from gossipd.ctl.cli.arguments import Arguments
@@ -55,8 +56,6 @@ def connect_or_start_service(arguments: Arguments) -> Iterator[Client]:
 
 def _systemctl(verb: str) -> bool:
     """Run `systemctl VERB gossipd` with its output on standard error, and return True if it succeeded."""
-    from subprocess import run
-
     try:
         return run(["systemctl", verb, "--quiet", "gossipd"], stdout=STDERR_FD).returncode == 0
     except OSError:

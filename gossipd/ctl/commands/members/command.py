@@ -15,6 +15,7 @@ from gossipd.ctl.text.output import PREFIX, Exit, fit_prose, json_line, json_tex
 from gossipd.ctl.text.terminal import PROMPT_ROWS, terminal_size
 
 WATCH_INTERVAL_S = 1.0  # how often --watch polls the daemon
+CLEAR_SCREEN = "\x1b[H\x1b[J"
 
 
 def run(arguments: Arguments) -> int:
@@ -44,37 +45,34 @@ def _watch(arguments: Arguments) -> int:
     ends it.
     """
     previous: object = None
-    clear_screen = "\x1b[H\x1b[J" if sys.stdout.isatty() else ""
     try:
         while True:
-            error = ""
             try:
                 members, names, warning = _fetch_members(arguments)
-            except ClientError as failure:
+            except ClientError as error:
                 if previous is None:
                     raise
-                members = []
-                names = []
-                warning = ""
-                error = str(failure)
-            # Round-trip times and the age in the warning change constantly, so they must not cause a redraw.
-            size = terminal_size()
-            state = error, bool(warning), size, [member_json(member) | {"rtt_ms": None} for member in members]
-            if state != previous:
-                warning_rows = wrap_prose(printable(warning), size[0], PREFIX).count("\n") if size and warning else 0
-                if error:
-                    text = fit_prose(printable(error) + "\n")
-                else:
-                    text = _format_output(members, names, arguments, warning_rows)
-                text = text or "no member matches\n"
-                sys.stdout.write(clear_screen + text)
-                sys.stdout.flush()
-                if warning:
-                    warn(warning)
-                previous = state
+                state: object = str(error), terminal_size()
+                if state != previous:
+                    _redraw(fit_prose(printable(str(error)) + "\n"))
+            else:
+                # Round-trip times and the age in the warning change constantly, so they must not cause a redraw.
+                size = terminal_size()
+                state = bool(warning), size, [member_json(member) | {"rtt_ms": None} for member in members]
+                if state != previous:
+                    rows = wrap_prose(printable(warning), size[0], PREFIX).count("\n") if size and warning else 0
+                    _redraw(_format_output(members, names, arguments, reserved_rows=rows) or "no member matches\n")
+                    if warning:
+                        warn(warning)
+            previous = state
             sleep(WATCH_INTERVAL_S)
     except KeyboardInterrupt:
         return Exit.OK
+
+
+def _redraw(text: str) -> None:
+    sys.stdout.write(CLEAR_SCREEN + text if sys.stdout.isatty() else text)
+    sys.stdout.flush()
 
 
 def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[str], str]:

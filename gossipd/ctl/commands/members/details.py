@@ -8,8 +8,6 @@ from gossipd.base.text import display_width, format_duration, printable
 from gossipd.client.blocking import Member
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import is_local_daemon
-from gossipd.ctl.event_lines import history_lines, journal_change
-from gossipd.ctl.journal import change_line, daemon_match, read_events
 from gossipd.ctl.text.columns import GAP, align, table_width
 from gossipd.ctl.text.output import COLORS, colored, colors_wanted, fit_prose
 from gossipd.ctl.text.terminal import terminal_size
@@ -46,6 +44,9 @@ def format_details(member: Member, arguments: Arguments) -> str:
     text = fit_prose(f"\n{member.shown_status}{duration}: {printable(member.reason or 'no reason known')}\n")
     if not is_local_daemon(arguments):
         return text
+    from gossipd.ctl.event_lines import change_line, history_lines, journal_change
+    from gossipd.ctl.journal import daemon_match, read_events
+
     changes = read_events("--quiet", f"--lines={RECENT_CHANGES_MAX}", daemon_match(arguments), member=member.name)
     size = terminal_size()
     try:

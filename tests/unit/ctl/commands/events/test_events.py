@@ -513,5 +513,5 @@ def test_since_accepts_the_time_that_the_command_prints(ctl, machine, monkeypatc
     monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING)
     passed = []
     monkeypatch.setattr(journal, "read_events", lambda since, *_, kinds: passed.append(since) or [])
-    ctl("events", "--since", journal.change_line(LOCAL_MORNING, {"event": "", "member": ""}).strip())
+    ctl("events", "--since", event_lines.change_line(LOCAL_MORNING, {"event": "", "member": ""}).strip())
     assert passed == ["--since=2023-11-14 09:08:07"]
