@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from time import localtime, strftime
-from typing import Any, NamedTuple
 
 from gossipd.base.text import display_width, format_duration, printable
 from gossipd.ctl import journal
@@ -19,6 +18,10 @@ from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.wrapping import wrap
 from gossipd.model.incidents import continues_incident
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
 KIND_WIDTH = len("member-failed")  # the longest kind, for aligning the columns
 INDENT = "    "
 TEXT_START_WIDTH = 20  # with less room after the time and the kind, a longer text begins on the next line
@@ -28,19 +31,28 @@ RANGE_LINES_MAX = 8  # the lines that the members of one incident may take for e
 SERVICE_PHRASES_MAX = 8  # the changes of services that are listed below those members
 
 
-class Change(NamedTuple):
+class Change:
     """An event about the members `names` at the Unix time `moment`.
 
     `details` is the end of its line. `gist` is a short form of that, which is equal for events that may be combined.
     `services` has the records of `journal.service_changes`, which are shown after either.
     """
 
-    moment: float
-    kind: str
-    names: list[str]
-    details: str
-    gist: str
-    services: Sequence[dict[str, Any]] = ()
+    def __init__(
+        self,
+        moment: float,
+        kind: str,
+        names: list[str],
+        details: str,
+        gist: str,
+        services: Sequence[dict[str, Any]] = (),
+    ) -> None:
+        self.moment = moment
+        self.kind = kind
+        self.names = names
+        self.details = printable(details)
+        self.gist = printable(gist)
+        self.services = services
 
     def with_services(self, text: str) -> str:
         """Return `text`, which may be empty, followed by what has happened to the members' services."""
@@ -99,7 +111,7 @@ class ChangeFormatter:
         if (span_s := group[-1].moment - first.moment) >= 1:
             summary += f" in {format_duration(span_s)}"
         if explained := [change for change in group if change.gist]:
-            summary += f": {printable(explained[0].gist)}"
+            summary += f": {explained[0].gist}"
             if len(_names(explained)) < len(names):  # the journal has the reasons of only the first members
                 summary += f" ({len(_names(explained))} of them)"
         ranges, omitted = names_in_lines(names, width, RANGE_LINES_MAX, prefix=INDENT)

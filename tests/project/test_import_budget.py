@@ -158,3 +158,10 @@ def test_other_commands_avoid_slow_imports(tmp_path, line):
         & {"re", "socket", "typing", "dataclasses", "json", "msgpack", "logging", "argparse", "gossipd.re2.machine"}
         == set()
     )
+
+
+@pytest.mark.parametrize("line", ["members alpha beta", "info", "tags list"])
+def test_commands_that_scripts_poll_avoid_slow_imports(tmp_path, line):
+    with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
+        _, imported = gossipctl(daemon, line)
+    assert imported & {"re", "enum", "typing"} == set()

@@ -22,9 +22,8 @@ from gossipd.client.operations.forget import (
 )
 from gossipd.client.serf_errors import is_member_unknown
 from gossipd.ctl.cli.arguments import Arguments, UsageError
-from gossipd.ctl.cli.member_lists import is_range, names_for
 from gossipd.ctl.connection import connect
-from gossipd.ctl.member_names import suggest_members
+from gossipd.ctl.member_names import is_range, names_for, suggest_members
 from gossipd.ctl.text.names import names_in_lines, names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, fit_prose, show, warn
 from gossipd.ctl.text.progress import Progress

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from gossipd.client.blocking import ClientError
-from gossipd.client.serf_errors import is_query_unknown_to_serf
 from gossipd.ctl.cli.arguments import Arguments, parse_integer
 from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.connection import connect
@@ -20,6 +19,8 @@ def run(arguments: Arguments) -> int:
         try:
             client.answer_query(query, payload)
         except ClientError as error:
+            from gossipd.client.serf_errors import is_query_unknown_to_serf
+
             if is_query_unknown_to_serf(error):
                 raise ClientError(
                     "a Serf agent accepts responses only on the connection that received the query; "

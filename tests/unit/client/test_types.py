@@ -7,11 +7,13 @@ import os
 import re
 import subprocess
 import sys
+from importlib.util import find_spec
 
 import pytest
 
 from gossipd.client import blocking, trio
 from tests.support.paths import ROOT
+from tests.support.require import need
 
 pytestmark = pytest.mark.slow
 EXPORTS = {"gossipd.client": blocking, "gossipd.client.trio": trio, "gossipd.trioclient": trio}
@@ -45,7 +47,7 @@ async def use() -> None:
 @pytest.fixture(scope="module")
 def mypy(tmp_path_factory):
     """Return a function that requires a program to pass, and returns mypy's output."""
-    pytest.importorskip("mypy")
+    need(find_spec("mypy"), "the types of the clients: no mypy")
     directory = tmp_path_factory.mktemp("program")
 
     def check(program):

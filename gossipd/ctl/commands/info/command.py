@@ -8,7 +8,6 @@ from gossipd.base.text import printable
 from gossipd.client.blocking import SettingInfo
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.ctl.commands.info.summary import summary
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.columns import KEEP, PATH, TEXT, table_width
 from gossipd.ctl.text.output import Exit, show, wrap_prose
@@ -29,6 +28,8 @@ def run(arguments: Arguments) -> int:
         members = client.members() if size else []
     stats = {section: dict(sorted(stats[section].items())) for section in sorted(stats)}
     if size:
+        from gossipd.ctl.commands.info.summary import summary
+
         state = DaemonState(stats)
         own = next((member for member in members if member.name == state.name), None)
         sys.stdout.write(summary(state, own, size[0]))

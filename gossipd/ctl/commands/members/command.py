@@ -108,7 +108,7 @@ def _fetch_members(arguments: Arguments) -> tuple[list[Member], list[str], str]:
 
 def _read_names(words: list[str], known: set[str], arguments: Arguments) -> list[str]:
     """Return the names that the words stand for. A malformed range counts as one name."""
-    from gossipd.ctl.cli.member_lists import names_for
+    from gossipd.ctl.member_names import names_for
     from gossipd.model.ranges import RangeError
 
     names = []

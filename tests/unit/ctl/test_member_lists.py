@@ -6,9 +6,8 @@ import pytest
 
 from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome
 from gossipd.ctl.cli.arguments import parse
-from gossipd.ctl.cli.member_lists import names_for
 from gossipd.ctl.commands.query.nodes import NodeList
-from gossipd.ctl.member_names import reject_range
+from gossipd.ctl.member_names import names_for, reject_range
 from tests.unit.daemon.rpc.fakes import a_member
 
 PASTED = ["web1, web2", "web1 web2", " web1 ,web2 ", "web1\r\nweb2\r\n", "\ufeffweb1\tweb2", "web[1, 2] web1"]
