@@ -38,7 +38,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "": (),
 }
 # Each layer may import those before it, and the modules that no layer owns.
-LAYERS_OF_CORE = ("wire", "swim", "serf", "diagnosis", "alerts", "node", "alerting")
+LAYERS_OF_CORE = ("wire", "swim", "serf", "diagnosis", "node", "alerting")
 
 # These packages get time, randomness and bytes as arguments, and may not import a module that could fetch them.
 WITHOUT_IO = ("model", "core", "re2")

@@ -9,9 +9,9 @@ from math import inf
 
 from gossipd.base.text import to_bytes
 from gossipd.core.alerting.ledger import Ledger
-from gossipd.core.alerts.exchange import TIMEOUT_S, SharedLedger
 from gossipd.core.effects import Effect
 from gossipd.core.node import Node
+from gossipd.core.serf.ledger_exchange import TIMEOUT_S, SharedLedger
 from gossipd.core.serf.tags import has_once_tag
 from gossipd.core.swim.table import Member
 from gossipd.errors import WireError

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from gossipd.base.text import to_bytes, to_text
 from gossipd.core.alerting.subjects import FAILURE, LOST, Subject, subject
-from gossipd.core.alerts.exchange import BYTES_MAX, PACKED_BYTES_MAX
+from gossipd.core.serf.ledger_exchange import BYTES_MAX, PACKED_BYTES_MAX
 from gossipd.core.wire.reasons import BAD_FIELD, TOO_LARGE
 from gossipd.errors import WireError
 from gossipd.model.troubles import TroubleCause, traits_of

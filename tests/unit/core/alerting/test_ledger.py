@@ -12,7 +12,7 @@ import pytest
 from gossipd.core.alerting import ledger as limits
 from gossipd.core.alerting.ledger import Alert, Ledger, Reported
 from gossipd.core.alerting.subjects import subject
-from gossipd.core.alerts import exchange
+from gossipd.core.serf import ledger_exchange as exchange
 from gossipd.core.wire.messages import Ping
 from gossipd.errors import WireError
 from tests.unit.core.diagnosis.rig import Rig
