@@ -13,11 +13,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from hashlib import sha256
+from typing import TYPE_CHECKING
 
 from gossipd.core.wire.codec import CLUSTER_MAX, NAME_MAX, pack, take_bytes, take_list, take_str, unpack_map
-from gossipd.core.wire.reasons import BAD_FIELD, BAD_TYPE
-from gossipd.core.wire.secure import KEY_SIZES, NONCE_SIZE, KeyPair, Keyring, derive_key, open_once, seal_once
+from gossipd.core.wire.reasons import BAD_FIELD, BAD_TYPE, DECRYPT_FAILED
+from gossipd.core.wire.secure import KEY_SIZES, NONCE_SIZE, Keyring
 from gossipd.errors import WireError
+
+if TYPE_CHECKING:
+    from gossipd.core.wire.ciphers import KeyPair
 
 # The type bytes of the two messages, which are inside the encryption.
 REQUEST = 0x49
@@ -38,6 +42,8 @@ _LOOK_ALIKE = str.maketrans("ilo", "110", "-")
 """Maps those letters to the digits that they resemble, and removes hyphens."""
 _INFO = b"gossipd invitation 1 "
 """The prefix of HKDF's info parameter, which binds all derived keys to version 1 of this protocol."""
+_BOX_NONCE = bytes(NONCE_SIZE)
+"""The nonce for the cluster's keys in a reply. A constant is safe only because its key never encrypts anything else."""
 
 Entropy = Callable[[int], bytes]
 """A function that returns the given number of cryptographically secure random bytes."""
@@ -107,7 +113,7 @@ class Invitee:
 
     def __init__(self, secret: bytes, name: str, cluster: str, entropy: Entropy) -> None:
         self._secret = secret
-        self._pair = KeyPair(entropy(32))
+        self._pair = _new_pair(entropy)
         message = pack({"Key": self._pair.public, "Name": name, "Cluster": cluster})
         self.request = _seal(_ring(secret, b"request"), REQUEST, message, entropy)
 
@@ -119,8 +125,10 @@ class Invitee:
         response = unpack_map(_open(_ring(self._secret, b"reply"), RESPONSE, frame))
         if error := take_str(response, b"Error"):
             return error
-        key = derive_key(self._secret, self._pair.agree(take_bytes(response, b"Key")), _INFO + b"keys")
-        box = open_once(key, take_bytes(response, b"Box"), sha256(self.request).digest())
+        cipher = self._pair.shared_cipher(take_bytes(response, b"Key"), self._secret, _INFO + b"keys")
+        box = cipher.decrypt(_BOX_NONCE, take_bytes(response, b"Box"), sha256(self.request).digest())
+        if box is None:
+            raise WireError(DECRYPT_FAILED, "the data was modified, or was encrypted for another recipient")
         fields = unpack_map(box, items_max=KEYS_MAX)
         keys = [item for item in take_list(fields, b"Keys") if isinstance(item, bytes) and len(item) in KEY_SIZES]
         if len(keys) != len(take_list(fields, b"Keys")):
@@ -157,12 +165,12 @@ class Inviter:
 
         Raises WireError if the public key in the request is unusable.
         """
-        pair = KeyPair(self._entropy(32))
-        key = derive_key(self._secret, pair.agree(request.key), _INFO + b"keys")
+        pair = _new_pair(self._entropy)
+        cipher = pair.shared_cipher(request.key, self._secret, _INFO + b"keys")
         content = {"Cluster": grant.cluster, "By": grant.inviter_name, "Keys": grant.keys}
         if grant.namesake:
             content["Namesake"] = grant.namesake
-        box = seal_once(key, pack(content), sha256(request.frame).digest())
+        box = cipher.encrypt(_BOX_NONCE, pack(content), sha256(request.frame).digest())
         return self._seal_reply({"Key": pair.public, "Box": box})
 
     def refuse(self, error: str) -> bytes:
@@ -174,8 +182,16 @@ class Inviter:
         return _seal(self._reply_keyring, RESPONSE, pack(fields), self._entropy)
 
 
+def _new_pair(entropy: Entropy) -> KeyPair:
+    from gossipd.core.wire.ciphers import KEY_BYTES, KeyPair
+
+    return KeyPair(entropy(KEY_BYTES))
+
+
 def _ring(secret: bytes, direction: bytes) -> Keyring:
     """Return a keyring with the key that `secret` yields for one direction: b"request" or b"reply"."""
+    from gossipd.core.wire.ciphers import derive_key
+
     return Keyring([derive_key(secret, b"", _INFO + direction)])
 
 

@@ -19,5 +19,4 @@ import tomllib
 
 import tomli_w
 
-import gossipd.core.wire.lzw
 import gossipd.re2.unicode_tables

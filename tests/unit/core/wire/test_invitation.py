@@ -6,7 +6,10 @@ from hashlib import sha256
 from random import Random
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from gossipd.core.wire.ciphers import KeyPair, derive_key
 from gossipd.core.wire.codec import pack, unpack_map
 from gossipd.core.wire.invitation import (
     REQUEST,
@@ -21,7 +24,7 @@ from gossipd.core.wire.invitation import (
     secret_text,
 )
 from gossipd.core.wire.messages import PUSH_PULL
-from gossipd.core.wire.secure import KeyPair, Keyring, derive_key
+from gossipd.core.wire.secure import Keyring
 from gossipd.errors import WireError
 
 SECRET, OTHER = bytes(range(SECRET_BYTES)), bytes(SECRET_BYTES)
@@ -245,3 +248,9 @@ def test_the_longest_names_and_1024_keys_of_any_size_are_transferred():
     for too_large in (("c" * 65, "m", []), ("c", "m" * 513, []), ("c", "m", [bytes(16)] * 1025)):
         with pytest.raises(WireError):
             invitee.read(inviter.grant(request, InvitationGrant(*too_large)))
+
+
+@pytest.mark.parametrize("private", [bytes(32), bytes(range(32)), b"\xff" * 32])
+def test_a_public_key_is_the_one_that_the_library_exports(private):
+    expected = X25519PrivateKey.from_private_bytes(private).public_key()
+    assert KeyPair(private).public == expected.public_bytes(Encoding.Raw, PublicFormat.Raw)

@@ -28,8 +28,6 @@ ALLOWED_LATE_IMPORTS = {
     ("gossipd.render.validation", "gossipd.render.environment"),
     ("gossipd.render.validation", "gossipd.render.template"),
     ("gossipd.serfcli.agent.main", "gossipd.serfcli.agent.frontend"),
-    # The only version of cryptography that needs this module loads it together with the ciphers.
-    ("gossipd.core.wire.secure", "cryptography.hazmat.primitives.serialization"),
     # These are imported in a thread, and only if they are configured.
     ("gossipd.daemon.gossip.seed_sources", "dns.exception"),
     ("gossipd.daemon.gossip.seed_sources", "dns.resolver"),
@@ -69,7 +67,7 @@ async def test_cryptography_is_preloaded_only_with_encryption_and_a_failed_impor
     failures = [OSError(24, "Too many open files"), ImportError("the file is missing")]
 
     async def in_thread(load, module):
-        if module == CRYPTOGRAPHY_MODULES[1] and failures:
+        if module == CRYPTOGRAPHY_MODULES[0] and failures:
             raise failures.pop()
         loaded.append(module)
 
