@@ -7,7 +7,6 @@ once `HISTORY_LENGTH` probes in a row have been acknowledged, so a healthy clust
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from dataclasses import dataclass, field
 from enum import Enum
 from math import inf
 
@@ -68,18 +67,11 @@ _CAUSES = {
 }
 
 
-@dataclass(slots=True)
-class RecentProbes:
-    """The latest probe results of one member, oldest first."""
-
-    results: deque[ProbeResult] = field(default_factory=lambda: deque(maxlen=HISTORY_LENGTH))
-
-
 class ProbeHistory:
     """The recent probes of all members that do not respond normally, recent refutations, and this process's stalls."""
 
     def __init__(self) -> None:
-        self.recent: dict[str, RecentProbes] = {}  # The key is the member's name.
+        self.recent: dict[str, deque[ProbeResult]] = {}  # The latest results by the member's name, oldest first.
         # The times at which the last two stalls ended, oldest first, in monotonic seconds.
         self.stall_ends: deque[float] = deque((-inf, -inf), maxlen=2)
         self.last_stall_s = 0.0
@@ -121,9 +113,9 @@ class ProbeHistory:
         if recent is None:
             if result is ProbeResult.ACKED:
                 return  # This is the usual case.
-            recent = self.recent[name] = RecentProbes()
-        recent.results.append(result)
-        if recent.results.count(ProbeResult.ACKED) == HISTORY_LENGTH:
+            recent = self.recent[name] = deque(maxlen=HISTORY_LENGTH)
+        recent.append(result)
+        if recent.count(ProbeResult.ACKED) == HISTORY_LENGTH:
             del self.recent[name]
 
     def note_outage(self, name: str, began: float) -> None:
@@ -168,4 +160,4 @@ class ProbeHistory:
         return _CAUSES.get(self._last_result(name))
 
     def _last_result(self, name: str) -> ProbeResult:
-        return self.recent[name].results[-1] if name in self.recent else ProbeResult.ACKED
+        return self.recent[name][-1] if name in self.recent else ProbeResult.ACKED

@@ -119,7 +119,7 @@ def test_failed_probes_shortly_after_a_stall_of_this_process_are_not_recorded() 
     history.note_timer_delay(1.2, 20.0)
     history.add("bea", ProbeResult.STUCK, 20.1)
     history.add("bea", ProbeResult.ACKED, 20.1)
-    assert list(history.recent["bea"].results) == [ProbeResult.LATE, ProbeResult.ACKED]
+    assert list(history.recent["bea"]) == [ProbeResult.LATE, ProbeResult.ACKED]
 
 
 def test_a_slightly_late_timer_is_not_a_stall() -> None:

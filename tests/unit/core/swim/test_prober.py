@@ -706,7 +706,7 @@ def test_a_ping_is_not_repeated_for_every_refused_gossip_packet() -> None:
 
 
 def results_of(bench: Bench, name: str) -> list[ProbeResult]:
-    return list(bench.states.probe_history.recent[name].results)
+    return list(bench.states.probe_history.recent[name])
 
 
 def test_an_ack_improves_the_health_score_by_one() -> None:
