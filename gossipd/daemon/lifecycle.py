@@ -12,7 +12,8 @@ EXIT_NAME_LOST = 3  # The cluster voted that another node owns this node's name.
 class Lifecycle:
     """The daemon runs, then optionally leaves the cluster, then stops. `app.serve` waits for each of these steps."""
 
-    def __init__(self) -> None:
+    def __init__(self, survives_name_conflict: bool = False) -> None:
+        self.survives_name_conflict = survives_name_conflict  # If True, losing its name does not end the daemon.
         self.end_requested = trio.Event()  # This is set when a leave or a stop begins.
         self.may_stop = trio.Event()  # This is set when the leave is complete, or if there is none.
         self.has_left = False  # This is True if a leave succeeded before the daemon stopped.

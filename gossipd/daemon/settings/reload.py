@@ -319,7 +319,7 @@ class Reloader:
 
     def _configure_node(self, config: Config) -> None:
         """Pass the protocol settings to the engine and the core."""
-        self._engine.survives_name_conflict = config.node.on_name_conflict == "stay"
+        self._engine.life.survives_name_conflict = config.node.on_name_conflict == "stay"
         self._engine.run_in_core(partial(self._engine.node.configure, config.core_values()))
 
     def _change_permissions(self, permissions: Permissions) -> None:

@@ -35,7 +35,7 @@ def test_the_daemon_logs_why_and_exits_at_once_with_a_dedicated_status(caplog):
 
 def test_a_daemon_configured_to_stay_keeps_running_and_reports_the_conflict(caplog):
     engine = an_engine()
-    engine.survives_name_conflict = True
+    engine.life.survives_name_conflict = True
     loses_its_name(engine)
     assert not engine.life.end_requested.is_set()
     assert caplog.messages == [f"name conflict: {WHY}: keeping the name, as configured"]
