@@ -26,7 +26,6 @@ NEVER_AFTERWARDS = (
     f"{QUERY}.command:run",
     f"{QUERY}.plain:_choose_view",
     f"{QUERY}.selection:",
-    f"{QUERY}.nodes:_match",
     "gossipd.client.operations.targets:",
     "gossipd.client.filters:_is_valid",  # A renewed signature has the same filters as the first one.
     "gossipd.client.msgpack:",  # It does without the package if the import fails.

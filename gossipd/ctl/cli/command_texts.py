@@ -80,7 +80,8 @@ TEXTS = {
     ),
     "members": CommandText(
         description=(
-            "NAME may be a range or list, such as web[1-3],db1, unless a member has that very name. "
+            "NAME may be a range, a wildcard or a list with commas or spaces, such as 'web[1-3], db*', unless a "
+            "member has that very name. "
             "REGEX is an RE2 regular expression that must match the whole value. A missing tag counts as empty. "
             "The status alive also matches members that are suspect. With a single NAME, the command also shows "
             "why the member is in its current state, and its recent changes. Exit status 3: no member matches. "
@@ -235,7 +236,8 @@ TEXTS = {
     ),
     "forget": CommandText(
         description=(
-            "Each NAME is a member that has failed or left, or a range such as 'web[1-3],db1'. If a name is unknown "
+            "Each NAME is a member that has failed or left, or a range or list such as 'web[1-3], db1', without "
+            "wildcards. If a name is unknown "
             "or a member is alive, nothing is forgotten. A member that is stuck in the status leaving must be the "
             "only NAME. Nodes that are unreachable now forget the members when they are back. A forgotten member "
             "that is started again joins as a new one. "

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from gossipd.ctl.cli.arguments import UsageError
-from gossipd.ctl.member_names import WILDCARD_NAMES_MAX as WILDCARD_NAMES_MAX
 from gossipd.ctl.member_names import MemberList
 from gossipd.ctl.text.names import PLAIN_NAMES_MAX
 from gossipd.model.ranges import RangeError, fold

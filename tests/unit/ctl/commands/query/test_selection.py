@@ -10,7 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipd.ctl.cli.arguments import UsageError
-from gossipd.ctl.commands.query.nodes import WILDCARD_NAMES_MAX, NodeList, node_values
+from gossipd.ctl.commands.query.nodes import NodeList, node_values
+from gossipd.ctl.member_names import WILDCARD_NAMES_MAX
 from tests.support.jsondocs import schema_problems
 from tests.support.screens import assert_screen
 from tests.support.virtual_cluster import install_cluster
