@@ -9,15 +9,9 @@ import pytest
 
 from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.event_lines import change_line
-from gossipd.ctl.journal import (
-    change_json,
-    daemon_match,
-    future_warning,
-    may_read_system_journal,
-    read_events,
-    with_date,
-)
+from gossipd.ctl.journal import change_json, daemon_match, may_read_system_journal, read_events
 from gossipd.ctl.main import main
+from gossipd.ctl.since import future_warning, with_date
 
 MORNING = datetime(2023, 11, 14, 9, 8, 7).timestamp()
 

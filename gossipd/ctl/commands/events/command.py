@@ -20,6 +20,7 @@ from gossipd.ctl.cli.arguments import Arguments, UsageError, options_of
 from gossipd.ctl.commands.members.command import member_json, tags_text
 from gossipd.ctl.connection import connect, is_local_daemon
 from gossipd.ctl.event_lines import Change, ChangeFormatter, change_line, journal_change, line_head
+from gossipd.ctl.since import future_warning, since_option, with_year
 from gossipd.ctl.text.output import CommandFailed, Exit, colors_wanted, json_line, warn
 from gossipd.ctl.text.payload import payload_json, payload_lines
 from gossipd.ctl.text.progress import exit_when_reader_closes
@@ -176,7 +177,7 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
     size = None if arguments.json else terminal_size()
     formatter = ChangeFormatter(journal.TIME_FORMAT)
     try:
-        since = journal.since_option(journal.with_year(arguments.text("since"), time()))
+        since = since_option(with_year(arguments.text("since"), time()))
         for change in journal.read_events(since, journal.daemon_match(arguments), kinds=kinds):
             if count == limit:
                 break
@@ -199,7 +200,7 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
             sys.stdout.write(note_on_cuts(DETAILS_ARE_CUT if formatter.has_cut else "", size[0], arguments))
     if not count:
         warn(
-            journal.future_warning(arguments.text("since"), time())
+            future_warning(arguments.text("since"), time())
             or "no matching event in this machine's journal; if gossipd does not run as a service, see its own log"
         )
     return Exit.OK if count else Exit.NO_MATCH

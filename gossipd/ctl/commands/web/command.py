@@ -20,7 +20,7 @@ from gossipd.ctl.commands.web.page import render_page
 from gossipd.ctl.commands.web.saving import save
 from gossipd.ctl.commands.web.server import HOST, Server
 from gossipd.ctl.commands.web.sources import read_changes, read_daemon
-from gossipd.ctl.journal import future_warning, with_date
+from gossipd.ctl.since import future_warning, with_date
 from gossipd.ctl.text.output import CommandFailed, Exit, warn
 
 # Silence does not mean that the page is closed: the tunnel may not be up yet, and browsers freeze hidden tabs. The

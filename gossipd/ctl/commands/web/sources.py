@@ -18,10 +18,9 @@ from gossipd.ctl.journal import (
     lacks_journal_access,
     member_names,
     read_events,
-    since_option,
-    with_date,
 )
 from gossipd.ctl.public_health import public_health
+from gossipd.ctl.since import since_option, with_date
 from gossipd.ctl.text.output import warn
 from gossipd.model.durations import parse_duration
 from gossipd.model.troubles import TroubleCause

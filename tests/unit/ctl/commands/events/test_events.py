@@ -18,6 +18,7 @@ from gossipd.core.events import MemberEvent, UserEvent
 from gossipd.ctl import event_lines, journal
 from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.commands.events import command as events
+from gossipd.ctl.since import since_option, with_date
 from gossipd.ctl.text.output import RED, colored
 from gossipd.daemon.log.member_events import SUMMARY_FIELDS_MAX
 from gossipd.model.incidents import GAP_MAX_S
@@ -169,7 +170,7 @@ def test_the_events_of_a_stopped_daemon_are_those_of_the_user_that_would_run_it(
     ],
 )
 def test_ages_and_timestamps_are_translated_and_the_rest_is_left_to_journalctl(typed, passed):
-    assert journal.since_option(typed) == f"--since={passed}"
+    assert since_option(typed) == f"--since={passed}"
 
 
 @pytest.mark.parametrize(("color", "kind"), [(False, "member-leave "), (True, "\x1b[33mmember-leave \x1b[0m")])
@@ -506,7 +507,7 @@ def test_a_payload_wraps_at_words_only_on_a_terminal(ctl, daemon, monkeypatch, t
     ],
 )
 def test_a_time_without_a_year_is_on_the_latest_such_date(typed, dated):
-    assert journal.with_date(typed, LOCAL_MORNING) == dated
+    assert with_date(typed, LOCAL_MORNING) == dated
 
 
 def test_since_accepts_the_time_that_the_command_prints(ctl, machine, monkeypatch):
