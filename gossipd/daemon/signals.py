@@ -6,7 +6,7 @@ import logging
 import signal
 from collections.abc import AsyncIterator
 
-from gossipd.config.schema import LeaveSection
+from gossipd.config.sections import LeaveSection
 from gossipd.core.commands import Leave
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.settings.reload import Reloader

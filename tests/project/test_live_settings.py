@@ -5,7 +5,8 @@ from __future__ import annotations
 import ast
 from collections.abc import Iterator
 
-from gossipd.config.schema import CORE_SETTINGS, NEEDS_RESTART
+from gossipd.config.core_settings import CORE_SETTINGS
+from gossipd.config.schema import NEEDS_RESTART
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.swim.config import SwimConfig
 from tests.support.paths import ROOT

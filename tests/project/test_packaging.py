@@ -19,7 +19,7 @@ import pytest
 
 import gossipd
 from gossipd.config.flags import parse
-from gossipd.config.schema import RpcSection
+from gossipd.config.sections import RpcSection
 from gossipd.daemon.lifecycle import EXIT_NAME_LOST
 from tests.support.paths import ROOT
 from tests.support.processes import Lab, wait_until

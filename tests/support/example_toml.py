@@ -8,16 +8,9 @@ from __future__ import annotations
 import inspect
 import textwrap
 
-from gossipd.config.schema import (
-    HANDLER,
-    HANDLER_SETTINGS,
-    NEEDS_RESTART,
-    SECTIONS,
-    SERVICE,
-    SERVICE_SETTINGS,
-    SETTINGS,
-    Setting,
-)
+from gossipd.config.schema import NEEDS_RESTART, SETTINGS
+from gossipd.config.sections import HANDLER, HANDLER_SETTINGS, SECTIONS, SERVICE, SERVICE_SETTINGS
+from gossipd.config.value_types import Setting
 
 HEADER = """\
 # The settings of gossipd, with their defaults. gossipd.toml(5) also describes the protocol settings in [swim] and

@@ -4,16 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from gossipd.config.schema import (
-    HANDLER,
-    HANDLER_SETTINGS,
-    NEEDS_RESTART,
-    SECTIONS,
-    SERVICE,
-    SERVICE_SETTINGS,
-    SETTINGS,
-    Setting,
-)
+from gossipd.config.schema import NEEDS_RESTART, SETTINGS
+from gossipd.config.sections import HANDLER, HANDLER_SETTINGS, SECTIONS, SERVICE, SERVICE_SETTINGS
+from gossipd.config.value_types import Setting
 from gossipd.core.swim.config import PROFILES
 from gossipd.ctl.cli.command_texts import GROUPS, TEXTS
 from gossipd.ctl.cli.help import DURATIONS, ENVIRONMENT, EXIT_CODES

@@ -18,7 +18,9 @@ from functools import partial
 
 import trio
 
-from gossipd.config.schema import CORE_SETTINGS, HANDLER, SERVICE, Config
+from gossipd.config.core_settings import CORE_SETTINGS
+from gossipd.config.schema import Config
+from gossipd.config.sections import HANDLER, SERVICE
 from gossipd.core.commands import AdoptKey, SetTags
 from gossipd.core.serf.tags import require_room
 from gossipd.daemon.access import Permissions

@@ -12,7 +12,8 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.config.schema import Config, DiscoverySection, EncryptionSection, ExplicitValue, JoinSection
+from gossipd.config.schema import Config, ExplicitValue
+from gossipd.config.sections import DiscoverySection, EncryptionSection, JoinSection
 from gossipd.config.source import SideFileSource
 from gossipd.core.addresses import Address
 from gossipd.core.commands import AdoptKey, Forget, Join, Leave

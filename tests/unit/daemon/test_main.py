@@ -16,7 +16,8 @@ from pwd import getpwnam
 
 import pytest
 
-from gossipd.config.schema import Config, LogSection
+from gossipd.config.schema import Config
+from gossipd.config.sections import LogSection
 from gossipd.daemon import app
 from gossipd.daemon.gossip.admission import STREAMS_MAX
 from gossipd.daemon.gossip.join import JOINS_MAX

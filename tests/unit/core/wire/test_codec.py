@@ -8,7 +8,7 @@ import msgpack
 import pytest
 from hypothesis import given
 
-from gossipd.config.schema import CLUSTER_NAME_BYTES_MAX
+from gossipd.config.core_settings import CLUSTER_NAME_BYTES_MAX
 from gossipd.core.wire import codec
 from gossipd.core.wire.codec import decode, encode
 from gossipd.core.wire.messages import Ack, Dead, Err, IndirectPing, Nack, Ping, Suspect
