@@ -23,7 +23,7 @@ def main() -> int:
     # These handlers apply until the daemon installs its own. Loading it takes a while, so they are set first.
     signal.signal(signal.SIGHUP, lambda number, frame: None)  # There is nothing to reload yet.
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # Exit without a traceback.
-    from gossipd.daemon.main import main as run_gossipd
+    from gossipd.main import main as run_gossipd
 
     return run_gossipd()
 

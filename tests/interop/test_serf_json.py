@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.daemon.main import EXIT_CONFIG, main
+from gossipd.main import EXIT_CONFIG, main
 from tests.support.processes import START_S, Agent, Lab, free_host, reserve_port
 from tests.support.require import ROOT, need_program
 
@@ -137,7 +137,8 @@ def checked(
     monkeypatch: pytest.MonkeyPatch,
 ) -> Callable[[Path], tuple[bool, str]]:
     """Return a function that runs `gossipd --check` on a file, and returns whether it passed and its stderr."""
-    monkeypatch.setattr("gossipd.daemon.settings.check.SERVICE_USER", "no-such-user")  # these tests would become it
+    monkeypatch.setattr("gossipd.daemon.settings.warnings.SERVICE_USER", "no-such-user")
+    monkeypatch.setattr("gossipd.check.command.SERVICE_USER", "no-such-user")  # these tests would become it
 
     def check(file: Path) -> tuple[bool, str]:
         code = main(["--check", "--config", str(file)])

@@ -13,7 +13,7 @@ import sys
 import pytest
 
 from gossipd.ctl.main import main as gossipctl
-from gossipd.daemon.main import main as gossipd
+from gossipd.main import main as gossipd
 from tests.support.jsondocs import SCHEMAS
 from tests.support.processes import ROOT
 from tests.support.serf import replay

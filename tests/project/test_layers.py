@@ -18,7 +18,6 @@ MODULES = {
     for path in sorted(PACKAGE.rglob("*.py"))
 }
 
-COMMAND_LINE = "ctl.cli"  # `gossipd --check` reads a script's render commands exactly as gossipctl does.
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
     # Each package or module of gossipd/, and the others that it may import.
     "errors": (),
@@ -30,11 +29,14 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "config": ("errors", "base", "model", "core"),
     "client": ("errors", "base", "files", "re2", "model"),
     "render": ("errors", "base", "files", "model", "client"),
-    "daemon": ("errors", "base", "files", "re2", "model", "core", "config", "render", COMMAND_LINE),
+    "daemon": ("errors", "base", "files", "re2", "model", "core", "config"),
+    # `gossipd --check` reads the settings as the daemon does, and a script's render commands as gossipctl does.
+    "check": ("errors", "base", "model", "core", "config", "render", "daemon", "ctl.cli"),
+    "main": ("errors", "config", "daemon", "check"),
     "ctl": ("errors", "base", "files", "re2", "model", "config", "client", "render"),
     "trioclient": ("client",),
     "serfcli": ("errors", "base", "client", "config", "core", "daemon"),
-    "__main__": ("base", "daemon", "serfcli"),
+    "__main__": ("base", "main", "serfcli"),
     "": (),
 }
 # Each layer may import those before it, and the modules that no layer owns.
@@ -181,7 +183,7 @@ def test_only_the_check_of_templates_imports_gossipctl():
         name
         for name, path in MODULES.items()
         if not within(name, ("ctl",)) and any(within(target, ("ctl",)) for _, target in imports(path))
-    } == {"gossipd.daemon.settings.check_templates"}
+    } == {"gossipd.check.templates"}
 
 
 def assert_no_cycle(package: str, part_of: Callable[[str], str]) -> None:

@@ -61,7 +61,7 @@ LATE_PROBE = re.compile(r"but other probes failed|Refuting a suspect message|tim
 # A Python program that loads the daemon's modules, stops itself, and runs the daemon when it gets SIGCONT.
 PAUSED_GOSSIPD = """
 import os, runpy, signal
-import gossipd.daemon.app, gossipd.daemon.main
+import gossipd.daemon.app, gossipd.main
 os.kill(os.getpid(), signal.SIGSTOP)
 runpy.run_module("gossipd", run_name="__main__", alter_sys=True)
 """

@@ -9,8 +9,8 @@ from gossipd.config.loader import handlers_in, load
 from gossipd.config.sections import CHECK_COUNT_MAX, UNIT_BYTES_MAX
 from gossipd.config.services import Service
 from gossipd.core.services.labels import LABELS_BYTES_MAX
-from gossipd.daemon.settings.check import readable_key_warnings
 from gossipd.daemon.settings.validation import validate
+from gossipd.daemon.settings.warnings import readable_key_warnings
 from gossipd.errors import ConfigError
 
 WEB = '[[service]]\nname = "web"\nport = 80\n'

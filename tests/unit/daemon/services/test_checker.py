@@ -26,7 +26,7 @@ from gossipd.daemon.services import catalog, units
 from gossipd.daemon.services.checker import FAULT_AFTER_S, RETRY_S, START_S, UNIT_POLL_S, Checker
 from gossipd.daemon.services.supervisor import initial_managed_tags
 from gossipd.daemon.services.troubles import ServiceTroubles
-from gossipd.daemon.settings.check import check_warnings
+from gossipd.daemon.settings.warnings import check_warnings
 from gossipd.daemon.system import boot
 from gossipd.daemon.tasks import open_tasks
 from tests.support.fakenode import a_swim_config

@@ -13,7 +13,7 @@ import trio.testing
 from gossipd.config.services import Service
 from gossipd.daemon.services.checks import CannotCheck, CheckResult, check_port
 from gossipd.daemon.services.tls import CA_FILE_BYTES_MAX, CONTEXTS_MAX, tls_context
-from gossipd.daemon.settings.check import check_warnings
+from gossipd.daemon.settings.warnings import check_warnings
 from tests.support.certificates import Authority
 from tests.support.virtual import in_real_time
 from tests.unit.daemon.services.test_checks import OK, Server

@@ -10,16 +10,17 @@ from types import SimpleNamespace
 
 import pytest
 
+from gossipd.check import command
 from gossipd.config.flags import Arguments
 from gossipd.config.handlers import Handler
 from gossipd.config.schema import Config
 from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource
-from gossipd.daemon.settings import check
-from gossipd.daemon.settings.check import once_warnings
+from gossipd.daemon.settings import warnings as check
+from gossipd.daemon.settings.warnings import once_warnings
 from gossipd.daemon.system import sandbox
 from gossipd.errors import ConfigError
-from tests.unit.render.support import validate_templates
+from tests.unit.check.support import validate_templates
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 WINDOWS = "cannot be executed: save it with Unix line endings and without a byte order mark"
@@ -29,8 +30,9 @@ WINDOWS = "cannot be executed: save it with Unix line endings and without a byte
 def without_the_package(monkeypatch, tmp_path):
     """Keep the tests away from the user, the settings and the credentials of an installed service."""
     monkeypatch.setattr(check, "SERVICE_USER", "no-such-user")
-    monkeypatch.setattr(check, "SERVICE_SETTINGS", str(tmp_path))
-    monkeypatch.setattr(check, "CREDENTIAL_STORE", str(tmp_path / "credstore"))
+    monkeypatch.setattr(command, "SERVICE_USER", "no-such-user")
+    monkeypatch.setattr(command, "SERVICE_SETTINGS", str(tmp_path))
+    monkeypatch.setattr(command, "CREDENTIAL_STORE", str(tmp_path / "credstore"))
     monkeypatch.delenv("CREDENTIALS_DIRECTORY", raising=False)
 
 
@@ -154,32 +156,32 @@ def test_only_the_service_warns_of_a_file_that_others_can_change_and_only_if_it_
 def test_a_check_without_arguments_reads_the_files_of_the_service_and_counts_the_warnings(tmp_path, capsys):
     write(tmp_path / "a.toml", f'join.seeds = ["exec:{tmp_path}/missing"]')
     write(tmp_path / "b.toml", "")
-    check.run_check(Arguments([], True, ConfigSource({})))
+    command.run_check(Arguments([], True, ConfigSource({})))
     assert capsys.readouterr() == (
         "2 settings files read: no errors, 1 warning\n",
         f"gossipd: warning: seeds {tmp_path}/missing: No such file or directory\n",
     )
-    check.run_check(Arguments([], True, ConfigSource({"node": {"name": "ann"}})))
+    command.run_check(Arguments([], True, ConfigSource({"node": {"name": "ann"}})))
     assert capsys.readouterr().out == "no settings files read: no errors, no warnings\n"
 
 
 def test_a_check_fails_for_an_unknown_rpc_user():
     with pytest.raises(ConfigError, match="stranger-here"):
-        check.run_check(Arguments([], True, ConfigSource({"rpc": {"read": ["stranger-here"]}})))
+        command.run_check(Arguments([], True, ConfigSource({"rpc": {"read": ["stranger-here"]}})))
 
 
 def test_an_invalid_credential_fails_the_check_only_for_root_and_only_if_no_key_replaces_it(monkeypatch):
     def invalid(directory):
         raise ConfigError("not a key")
 
-    monkeypatch.setattr(check, "credential_key", invalid)
+    monkeypatch.setattr(command, "credential_key", invalid)
     keyless = Arguments([], True, ConfigSource({"node": {"name": "ann"}}))
     monkeypatch.setattr(os, "getuid", lambda: 1001)
-    check.run_check(keyless)
+    command.run_check(keyless)
     monkeypatch.setattr(os, "getuid", lambda: 0)
-    check.run_check(Arguments([], True, ConfigSource({"encryption": {"key": KEY}})))
+    command.run_check(Arguments([], True, ConfigSource({"encryption": {"key": KEY}})))
     with pytest.raises(ConfigError, match="credstore: not a key"):
-        check.run_check(keyless)
+        command.run_check(keyless)
 
 
 @pytest.mark.parametrize("user", ["", 'user = "root"'])
@@ -187,21 +189,21 @@ def test_a_check_compiles_each_template_once_runs_nothing_and_fails_if_one_is_in
     template = write(tmp_path / "t.j2", "{{ members | length }}")
     handler = f'[[handler]]\non = ["members"]\n{user}\nrun = "gossipctl render {template} a; touch {tmp_path}/ran'
     write(tmp_path / "a.toml", f'{handler}"\n{handler}; gossipctl render $T b"\n')
-    check.run_check(Arguments([], True, ConfigSource({})))
+    command.run_check(Arguments([], True, ConfigSource({})))
     assert capsys.readouterr().out.splitlines() == [
         "not checked: template $T, because the shell computes its path",
         "1 settings file read, 1 template compiled: no errors, no warnings",
     ]
     write(tmp_path / "t.j2", "\n{% if %}")
     with pytest.raises(ConfigError, match=f"^{template}:2: [^\n]*$"):
-        check.run_check(Arguments([], True, ConfigSource({})))
+        command.run_check(Arguments([], True, ConfigSource({})))
     assert not (tmp_path / "ran").exists()
 
 
 def test_a_template_that_the_handlers_user_cannot_read_is_a_warning(tmp_path, capsys):
     template = write(tmp_path / "t.j2", "")
     write(tmp_path / "a.toml", f'[[handler]]\nuser = "nobody"\nrun = "gossipctl render {template} a"')
-    check.run_check(Arguments([], True, ConfigSource({})))
+    command.run_check(Arguments([], True, ConfigSource({})))
     assert "does not let the handler's user, nobody, read it" in capsys.readouterr().err
 
 
@@ -244,21 +246,24 @@ def test_root_gives_up_its_groups_before_its_user_and_others_stay_who_they_are(m
         setgid=lambda gid: made.append(("gid", gid)),
         setuid=lambda uid: made.append(("uid", uid)),
     )
+    monkeypatch.setattr(command, "os", fake_os)
     monkeypatch.setattr(check, "os", fake_os)
     monkeypatch.setattr(check, "getpwnam", lambda name: SimpleNamespace(pw_uid=50, pw_gid=60))
-    check.become_service_user()
+    monkeypatch.setattr(command, "getpwnam", lambda name: SimpleNamespace(pw_uid=50, pw_gid=60))
+    command.become_service_user()
     assert made == switches and not check.is_service_user()
 
 
 @pytest.mark.parametrize("missing", ["", "user", "settings", "systemd"])
 def test_the_sandbox_matters_only_for_the_service_on_a_machine_with_systemd(tmp_path, monkeypatch, capsys, missing):
     users = ["root"]
-    monkeypatch.setattr(check, "become_service_user", lambda: missing == "user" or users.append("service"))
+    monkeypatch.setattr(command, "become_service_user", lambda: missing == "user" or users.append("service"))
     monkeypatch.setattr(check, "is_service_user", lambda: users[-1] == "service")
-    monkeypatch.setattr(check, "SYSTEMD_RUNTIME_DIRECTORY", str(tmp_path / ("none" if missing == "systemd" else "")))
+    monkeypatch.setattr(command, "is_service_user", lambda: users[-1] == "service")
+    monkeypatch.setattr(command, "SYSTEMD_RUNTIME_DIRECTORY", str(tmp_path / ("none" if missing == "systemd" else "")))
     monkeypatch.setattr(sandbox, "HIDDEN", {"ProtectHome": (str(tmp_path),)})
     path = write(tmp_path / "a.toml", "")
-    check.run_check(Arguments([path] if missing == "settings" else [], True, ConfigSource({})))
+    command.run_check(Arguments([path] if missing == "settings" else [], True, ConfigSource({})))
     out, err = capsys.readouterr()
     assert (f"{path}: the service cannot use this path" in err) == (not missing)
     assert out.startswith("checking as the service's user") == (missing != "user")
@@ -268,14 +273,14 @@ def test_the_sandbox_matters_only_for_the_service_on_a_machine_with_systemd(tmp_
 def test_a_relative_template_is_in_the_working_directory_except_for_the_service(
     tmp_path, monkeypatch, capsys, path, is_found
 ):
-    monkeypatch.setattr(check, "SERVICE_SETTINGS", str(tmp_path / "service"))
+    monkeypatch.setattr(command, "SERVICE_SETTINGS", str(tmp_path / "service"))
     monkeypatch.chdir(tmp_path)
     write(tmp_path / "relative.j2", "")
     for name in ("service", "other"):
         (tmp_path / name).mkdir()
         write(tmp_path / name / "a.toml", '[[handler]]\nrun = "gossipctl render relative.j2 a"')
     with suppress(ConfigError):
-        check.run_check(Arguments([str(tmp_path / path), write(tmp_path / "b.toml", "")], True, ConfigSource({})))
+        command.run_check(Arguments([str(tmp_path / path), write(tmp_path / "b.toml", "")], True, ConfigSource({})))
     assert ("1 template compiled" in capsys.readouterr().out) == is_found
 
 

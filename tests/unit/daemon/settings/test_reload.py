@@ -23,7 +23,7 @@ from gossipd.daemon import app
 from gossipd.daemon.access import PeerCredentials
 from gossipd.daemon.frontend import Frontend, RunningDaemon
 from gossipd.daemon.rpc import server
-from gossipd.daemon.settings.check import read_settings
+from gossipd.daemon.settings.warnings import read_settings
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.rpc.fakes import NoLog
 

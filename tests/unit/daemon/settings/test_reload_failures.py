@@ -15,7 +15,6 @@ from gossipd.config.source import ConfigSource
 from gossipd.core.effects import Reply
 from gossipd.core.guard import Guard
 from gossipd.daemon.settings import reload
-from gossipd.daemon.settings.check import read_settings
 from gossipd.daemon.settings.reload import (
     FILE_TIMEOUT_S,
     INVALID_FILES,
@@ -26,6 +25,7 @@ from gossipd.daemon.settings.reload import (
     Reloader,
 )
 from gossipd.daemon.settings.settings import Settings
+from gossipd.daemon.settings.warnings import read_settings
 from gossipd.daemon.state.store import StateStore
 from gossipd.daemon.tasks import open_tasks
 from gossipd.errors import ConfigError

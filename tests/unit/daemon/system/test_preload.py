@@ -22,11 +22,10 @@ ALLOWED_LATE_IMPORTS = {
     ("gossipd.daemon.app", "gossipd.daemon.api.server"),
     ("gossipd.daemon.app", "gossipd.daemon.dns.server"),
     ("gossipd.daemon.app", "gossipd.daemon.dns.view"),
-    ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_signers"),
-    ("gossipd.daemon.settings.check", "gossipd.daemon.settings.check_templates"),
+    ("gossipd.main", "gossipd.check.command"),
     ("gossipd.daemon.system.systemd", "sdnotify"),
-    ("gossipd.render.validation", "gossipd.render.environment"),
-    ("gossipd.render.validation", "gossipd.render.template"),
+    ("gossipd.check.templates", "gossipd.render.environment"),
+    ("gossipd.check.templates", "gossipd.render.template"),
     ("gossipd.serfcli.agent.main", "gossipd.serfcli.agent.frontend"),
     # These are imported in a thread, and only if they are configured.
     ("gossipd.daemon.gossip.seed_sources", "dns.exception"),
@@ -46,7 +45,7 @@ def imported_in_functions() -> Iterator[tuple[str, str]]:
 
 def modules_loaded_at_start() -> set[str]:
     """Return the modules that a fresh interpreter has loaded after importing the daemon."""
-    script = "import sys, gossipd.daemon.main, gossipd.daemon.app; print(*sys.modules)"
+    script = "import sys, gossipd.main, gossipd.daemon.app; print(*sys.modules)"
     result = subprocess.run([sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, check=True)
     return set(result.stdout.split())
 

@@ -7,9 +7,9 @@ import os
 import pytest
 import trio
 
+from gossipd.check.templates import HandlerTemplates
 from gossipd.daemon.handlers.dispatch import file_watcher
 from gossipd.daemon.handlers.dispatch.file_watcher import GRACE_S
-from gossipd.daemon.settings.check_templates import HandlerTemplates
 from gossipd.daemon.state.files import SMALL_FILE_BYTES_MAX
 from gossipd.daemon.state.write_faults import VERIFY_S
 from gossipd.model.generated_files import parts_in_output

@@ -18,7 +18,7 @@ from gossipd.render import environment, limits
 from gossipd.render.environment import QUOTED_CHARACTERS_MAX, LimitExceeded, TemplateBug
 from gossipd.render.limits import MIB, RANGE_ITEMS_MAX
 from gossipd.render.managed_file import CheckFailed
-from tests.unit.render.support import validate_templates
+from tests.unit.check.support import validate_templates
 from tests.unit.render.test_template import template
 
 LOOPS = "{% for i in range(20000) %}{% for j in range(20000) %}BODY{% endfor %}{% endfor %}"

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from gossipd.check.signers import SignersCheck
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.signatures.revocations import LIST_BYTES_MAX
-from gossipd.daemon.settings.check_signers import SignersCheck
 from gossipd.model.ssh_keys import parse_certificate
 from gossipd.model.ssh_signatures import parse_ssh_signature
 from gossipd.model.statement import join_signature, split_signature

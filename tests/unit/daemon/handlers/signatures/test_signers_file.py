@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from gossipd.check import command as check
+from gossipd.check.signers import IGNORED_LINES_SHOWN_MAX, SignersCheck
 from gossipd.config import flags
 from gossipd.config.handlers import Handler, parse_handler_spec
 from gossipd.config.loader import load
 from gossipd.daemon.handlers.signatures.signers_file import COMMENT_CHARACTERS_MAX, read_signers
-from gossipd.daemon.settings import check
-from gossipd.daemon.settings.check_signers import IGNORED_LINES_SHOWN_MAX, SignersCheck
+from gossipd.daemon.settings.warnings import unsigned_warnings
 from gossipd.errors import ConfigError
 from gossipd.model.ssh_keys import split_field
 from tests.unit.daemon.handlers.signing import a_key, handler_table, ssh_keygen
@@ -163,10 +164,10 @@ def test_a_users_own_daemon_may_use_the_users_file_and_only_root_can_check_the_s
 
 def test_exec_without_signers_and_a_script_that_is_only_partly_signed_get_a_warning():
     signed = Handler((("query", "exec"),), "x", signers="/keys")
-    assert [*check.unsigned_warnings([signed, *parse_handler_spec("query=y")])] == []
-    [warning] = check.unsigned_warnings(parse_handler_spec("query:exec,query:exec=sh"))
+    assert [*unsigned_warnings([signed, *parse_handler_spec("query=y")])] == []
+    [warning] = unsigned_warnings(parse_handler_spec("query:exec,query:exec=sh"))
     assert warning.startswith("handler sh: runs for query:exec without signers")
-    [warning] = check.unsigned_warnings([signed, *parse_handler_spec("user=x")])
+    [warning] = unsigned_warnings([signed, *parse_handler_spec("user=x")])
     assert "has signers in one handler but not in another" in warning
 
 

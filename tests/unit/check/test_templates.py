@@ -8,10 +8,10 @@ import tomllib
 
 import pytest
 
-from gossipd.daemon.settings.check_templates import FILES_MAX
-from gossipd.render.shell_script import NESTING_MAX, render_commands
+from gossipd.check.render_commands import NESTING_MAX, render_commands
+from gossipd.check.templates import FILES_MAX
 from tests.support.paths import ROOT
-from tests.unit.render.support import validate_templates
+from tests.unit.check.support import validate_templates
 
 BROKEN = "fine\n{% for m in members %}\n{{ m.name }\n"
 

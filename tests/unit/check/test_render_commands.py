@@ -6,7 +6,13 @@ import shlex
 
 import pytest
 
-from gossipd.render.shell_script import NESTING_MAX, UNKNOWN_DIRECTORY, RenderCommand, needs_expansion, render_commands
+from gossipd.check.render_commands import (
+    NESTING_MAX,
+    UNKNOWN_DIRECTORY,
+    RenderCommand,
+    needs_expansion,
+    render_commands,
+)
 
 RENDER = "gossipctl render a b"
 

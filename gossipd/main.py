@@ -15,7 +15,7 @@ from traceback import format_exc
 from gossipd.config.flags import Arguments, parse
 from gossipd.config.schema import Config
 from gossipd.daemon.log import output as logs
-from gossipd.daemon.settings.check import read_settings, run_check
+from gossipd.daemon.settings.warnings import read_settings
 from gossipd.daemon.system.pid1 import fork_if_pid1
 from gossipd.errors import ConfigError, GossipdError
 
@@ -38,6 +38,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         arguments = parse_flags(sys.argv[1:] if argv is None else argv)
         if arguments.check_only:
+            from gossipd.check.command import run_check  # A running daemon does not need it.
+
             run_check(arguments)
             return EXIT_OK
         return run_daemon(partial(read_settings, arguments.paths, arguments.flags))

@@ -11,6 +11,7 @@ import stat
 from collections.abc import Iterable
 from contextlib import suppress
 
+from gossipd.check.render_commands import needs_expansion, render_commands
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import QUERY, USER
 from gossipd.ctl.cli.arguments import Arguments, UsageError, parse
@@ -18,7 +19,6 @@ from gossipd.ctl.cli.render_part import rendered_part
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.model.generated_files import MARKER_ADVICE, GeneratedPart
 from gossipd.render.jinja_install import jinja2_install_command
-from gossipd.render.shell_script import needs_expansion, render_commands
 
 FILES_MAX = 100  # At most this many files are compiled for one template, counting those that it includes.
 

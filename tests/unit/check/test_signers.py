@@ -6,10 +6,10 @@ import os
 
 import pytest
 
+from gossipd.check import signers as check_signers
+from gossipd.check.signers import IGNORED_LINES_SHOWN_MAX, SignersCheck
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.signatures.claim import CannotVerify
-from gossipd.daemon.settings import check_signers
-from gossipd.daemon.settings.check_signers import IGNORED_LINES_SHOWN_MAX, SignersCheck
 
 NO_KEY = "has no usable key; its handlers will not run"
 

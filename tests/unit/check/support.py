@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from gossipd.check.templates import HandlerTemplates
 from gossipd.config.handlers import Handler
-from gossipd.daemon.settings.check_templates import HandlerTemplates
 
 
 def validate_templates(script: str, directory: str) -> HandlerTemplates:

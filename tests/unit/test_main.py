@@ -16,16 +16,16 @@ from pwd import getpwnam
 
 import pytest
 
+from gossipd.check import command as checks
 from gossipd.config.schema import Config
 from gossipd.config.sections import LogSection
 from gossipd.daemon import app
 from gossipd.daemon.gossip.admission import STREAMS_MAX
 from gossipd.daemon.gossip.join import JOINS_MAX
 from gossipd.daemon.gossip.protocol_loops import SYNCS_MAX, TCP_PINGS_MAX
-from gossipd.daemon.main import EXIT_CONFIG, main, run_daemon
 from gossipd.daemon.rpc.server import CLIENTS_MAX
-from gossipd.daemon.settings import check as checks
 from gossipd.errors import ConfigError, GossipdError
+from gossipd.main import EXIT_CONFIG, main, run_daemon
 from tests.support.require import ROOT, need_root
 
 COMMAND = [sys.executable, "-m", "gossipd"]
@@ -37,6 +37,7 @@ NOBODY = 65534
 def no_service(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep `main` from switching the test process to the service's user, if that user exists here."""
     monkeypatch.setattr(checks, "SERVICE_USER", "no-such-user")
+    monkeypatch.setattr("gossipd.daemon.settings.warnings.SERVICE_USER", "no-such-user")
 
 
 @pytest.fixture
@@ -91,7 +92,7 @@ def test_a_daemon_runs_with_closed_standard_streams(gossipd, tmp_path):
 KILLED_WHILE_LOADING = """
 import os, sys
 from gossipd import __main__
-from gossipd.daemon import main
+from gossipd import main
 main.main = lambda: os.kill(os.getpid(), {number})
 sys.exit(__main__.main())
 """
@@ -257,6 +258,7 @@ def test_root_checks_as_the_service_user_and_finds_files_that_this_user_cannot_r
     assert main(command) == 0  # the user does not exist; this run imports all modules
     capfd.readouterr()
     monkeypatch.setattr(checks, "SERVICE_USER", "nobody")
+    monkeypatch.setattr("gossipd.daemon.settings.warnings.SERVICE_USER", "nobody")
     output = "checking as the service's user, nobody, which must be able to read the files\n"
     assert run_in_child(command) == EXIT_CONFIG
     assert capfd.readouterr() == (output, f"gossipd: {keys}: Permission denied\n")
@@ -377,7 +379,7 @@ def test_a_failed_start_has_the_status_of_its_cause_and_is_an_error_in_the_journ
         raise error
 
     monkeypatch.setattr(gc, "disable", lambda: None)
-    monkeypatch.setattr("gossipd.daemon.main.run_daemon", fail)
+    monkeypatch.setattr("gossipd.main.run_daemon", fail)
     monkeypatch.setattr("gossipd.daemon.log.output.stderr_is_journal", lambda: bool(prefix))
     assert main([]) == status
     assert capsys.readouterr().err.splitlines()[-len(last_lines) :] == [prefix + line for line in last_lines]
@@ -393,7 +395,7 @@ def test_the_daemon_starts_after_the_fork_with_the_configured_log_and_its_warnin
         return 3
 
     config, steps = Config(log=LogSection(level="error", format="json"), notices=("unwise",)), []
-    monkeypatch.setattr("gossipd.daemon.main.fork_if_pid1", lambda: steps.append("fork"))
+    monkeypatch.setattr("gossipd.main.fork_if_pid1", lambda: steps.append("fork"))
     monkeypatch.setattr("gossipd.daemon.log.output.set_up", lambda level, style: (level, style))
     monkeypatch.setattr(app, "release_large_blocks_on_free", lambda: None)
     monkeypatch.setattr(app, "raise_file_limit", lambda: None)
