@@ -116,7 +116,7 @@ class TestWebhook:
 
     @pytest.mark.parametrize("service", ["Slack", "Discord", "Teams", "ntfy"])
     def test_the_body_is_the_documented_one(self, chat, service):
-        page = (ROOT / "docs/chat-alerts.md").read_text()
+        page = (ROOT / "docs/reference/gossipd-troubles.7.md").read_text()
         language, documented = re.search(rf"(?s)### {service}\n.*?```(\w+)\n(.*?)\n```", page).groups()
         assert chat.alert(service.lower(), "SUMMARY", "TEXT") is None
         ((_, content_type, body),) = chat.posts
