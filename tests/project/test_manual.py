@@ -148,7 +148,7 @@ def test_a_page_has_every_exit_code_of_its_program_and_no_other():
     ours = {code for name, code in vars(Exit).items() if name.isupper()}
     daemons = {
         int(code)
-        for source in (PACKAGE / "daemon").rglob("*.py")
+        for source in (PACKAGE / "main.py", *(PACKAGE / "daemon").rglob("*.py"))
         for code in re.findall(r"^EXIT_\w+ = (\d+)\b", source.read_text(), re.M)
     }
     for name, codes in (("gossipctl.1", ours), ("gossipd.8", daemons | {WRONG_USAGE})):
