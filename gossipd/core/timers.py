@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from heapq import heappop, heappush
 from math import inf
-from typing import Generic, TypeVar
+from typing import Generic, TypeAlias, TypeVar, TypeVarTuple
 
 K = TypeVar("K", bound=Hashable)
+E = TypeVar("E")
+Subject = TypeVarTuple("Subject")
+
+Handler: TypeAlias = Callable[[*Subject, float, list[E]], None]
+"""Called with the timer's subject, if it has one, and then with `now` and `out`."""
 
 STALE_ENTRIES_MAX = 64
 """The heap is rebuilt when it has more entries than twice the number of live timers plus this value."""
@@ -35,10 +40,9 @@ class TimerQueue(Generic[K]):
         if len(self._heap) > 2 * len(self._due) + STALE_ENTRIES_MAX:
             self._heap = sorted((at, count, k) for k, (at, count) in self._due.items())
 
-    def cancel(self, *keys: K) -> None:
-        """Cancel these timers. Keys that are not set are ignored."""
-        for key in keys:
-            self._due.pop(key, None)
+    def cancel(self, key: K) -> None:
+        """Cancel the timer `key`, if it is set."""
+        self._due.pop(key, None)
 
     def __contains__(self, key: K) -> bool:
         return key in self._due
@@ -68,6 +72,46 @@ class TimerQueue(Generic[K]):
         key = heappop(self._heap)[2]
         del self._due[key]
         return key
+
+
+class Timers(Generic[E]):
+    """The calls that are due later, in a state machine whose effects have the type `E`.
+
+    `timers.set(at, self._finish_prune, name)` leads to `self._finish_prune(name, now, out)`. The handler and its
+    subject also identify the timer, so setting the same call again moves it. Subjects must therefore be hashable.
+    """
+
+    def __init__(self) -> None:
+        self._queue: TimerQueue[tuple[Callable[..., None], tuple[object, ...]]] = TimerQueue()
+
+    def set(self, at: float, handler: Handler[*Subject, E], *subject: *Subject) -> None:
+        """Set a timer, and replace any deadline that it had."""
+        self._queue.set((handler, subject), at)
+
+    def set_if_idle(self, at: float, handler: Handler[*Subject, E], *subject: *Subject) -> None:
+        """Set a timer, unless it is set already."""
+        if (handler, subject) not in self._queue:
+            self._queue.set((handler, subject), at)
+
+    def cancel(self, handler: Handler[*Subject, E], *subject: *Subject) -> None:
+        self._queue.cancel((handler, subject))
+
+    def is_set(self, handler: Handler[*Subject, E], *subject: *Subject) -> bool:
+        return (handler, subject) in self._queue
+
+    def deadline(self, handler: Handler[*Subject, E], *subject: *Subject) -> float:
+        """Return when a timer is due, or inf if it is not set."""
+        return self._queue.deadline((handler, subject))
+
+    def next_deadline(self) -> float:
+        """Return the earliest deadline, or inf if no timer is set."""
+        return self._queue.next_deadline()
+
+    def advance(self, now: float, out: list[E]) -> None:
+        """Make the calls that are due, earliest first."""
+        while (timer := self._queue.pop_due(now)) is not None:
+            handler, subject = timer
+            handler(*subject, now, out)
 
 
 class LogBackoff:

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
-from enum import Enum, auto
 from ipaddress import ip_address
 from math import inf
 from random import Random
@@ -26,7 +25,7 @@ from gossipd.core.mdns.links import MDNS_PORT, Link
 from gossipd.core.mdns.messages import PTR, Packet, Question, Record, decode, encode
 from gossipd.core.mdns.peers import Peers
 from gossipd.core.mdns.service import TTL_S, ServiceRecords, fold_case
-from gossipd.core.timers import TimerQueue, TokenBucket
+from gossipd.core.timers import Timers, TokenBucket
 from gossipd.errors import WireError
 
 ANNOUNCEMENTS = 3
@@ -61,14 +60,6 @@ PACKET_BYTES = 256
 # The token bucket for unicast responses.
 RESPONSES_PER_S = 20.0
 RESPONSES_BURST = 100.0
-
-
-class _Timer(Enum):
-    """The timers of `Discovery`."""
-
-    ANNOUNCE = auto()  # send the next of the initial announcements
-    QUERY = auto()  # send the next periodic query
-    RESPOND = auto()  # send the delayed multicast response
 
 
 @dataclass(slots=True)
@@ -122,7 +113,7 @@ class Discovery:
         self._rng = rng
         self._count = count
         self._families = tuple(families)
-        self._timers: TimerQueue[_Timer] = TimerQueue()
+        self._timers: Timers[Action] = Timers()
         self._announcement = service.announcement()
         self._pending_records: dict[Record, None] = {}  # the records for the next multicast response, as an ordered set
         # Both counts restart when a link appears.
@@ -149,22 +140,12 @@ class Discovery:
         if self.links.keys() - previous.keys():
             start = max(now, self._last_multicast_at + RESPONSE_PAUSE_S)
             self._announcements_sent = self._queries_sent = 0
-            self._timers.set(_Timer.ANNOUNCE, start)
-            self._timers.set(_Timer.QUERY, start + self._rng.uniform(*FIRST_QUERY_S))
+            self._timers.set(start, self._announce)
+            self._timers.set(start + self._rng.uniform(*FIRST_QUERY_S), self._periodic_query)
 
     def advance(self, now: float, out: list[Action]) -> None:
         """Run the timers that are due at `now`."""
-        while (timer := self._timers.pop_due(now)) is not None:
-            match timer:
-                case _Timer.ANNOUNCE:
-                    self._announce(now, out)
-                case _Timer.QUERY:
-                    self._periodic_query(now, out)
-                case _Timer.RESPOND:
-                    records = list(self._pending_records)
-                    # Clear the set first, so that later queries are answered even if encoding raises.
-                    self._pending_records = {}
-                    self._multicast_response(encode(Packet(response=True, records=records)), now, out)
+        self._timers.advance(now, out)
 
     def receive(self, data: bytes, source: Address, link: Link, to_group: bool, now: float, out: list[Action]) -> None:
         """Handle a packet that arrived on `link`. `to_group` is true if it was sent to the multicast group.
@@ -201,11 +182,11 @@ class Discovery:
         self.service = ServiceRecords(self.service.cluster, self.service.node, address)
         self._announcement = self.service.announcement()
         self._announcements_sent = 0
-        self._timers.set(_Timer.ANNOUNCE, now)
+        self._timers.set(now, self._announce)
 
     def goodbye(self, now: float, out: list[Action]) -> None:
         """Withdraw this node's records (RFC 6762 §10.1), and drop a delayed response that would restore them."""
-        self._timers.cancel(_Timer.RESPOND)
+        self._timers.cancel(self._send_delayed_response)
         self._pending_records = {}
         self._multicast_response(self.service.goodbye(), now, out)
 
@@ -226,11 +207,11 @@ class Discovery:
         self._multicast_response(self._announcement, now, out)
         self._announcements_sent += 1
         if self._announcements_sent < ANNOUNCEMENTS:
-            self._timers.set(_Timer.ANNOUNCE, now + 2 ** (self._announcements_sent - 1))
+            self._timers.set(now + 2 ** (self._announcements_sent - 1), self._announce)
 
     def _periodic_query(self, now: float, out: list[Action]) -> None:
         """Send the periodic query, report the current peers, and schedule the next query."""
-        self._timers.set(_Timer.QUERY, now + QUERY_PAUSE_ALONE_S)  # a fallback, in case the code below raises
+        self._timers.set(now + QUERY_PAUSE_ALONE_S, self._periodic_query)  # a fallback, in case the code below raises
         alive, failed = self._count_members()
         self._send_query(now, out, shared_pause_s=SHARED_QUERY_PAUSE_S * alive)
         out.append(PeersFound(self.peers.addresses(now)))  # some records may have expired
@@ -240,7 +221,7 @@ class Discovery:
             longest_pause = max(QUERY_PAUSE_ALONE_S, MEMBER_PAUSE_ALONE_S * alive)
         pause = min(longest_pause, QUERY_PAUSE_S * 2 ** min(self._queries_sent, DOUBLINGS_MAX))
         self._queries_sent += 1
-        self._timers.set(_Timer.QUERY, now + pause * self._rng.uniform(*QUERY_JITTER))
+        self._timers.set(now + pause * self._rng.uniform(*QUERY_JITTER), self._periodic_query)
 
     def _send_query(self, now: float, out: list[Action], shared_pause_s: float) -> None:
         """Query for the cluster's service on every link, also from port 5353 if no node has for `shared_pause_s`."""
@@ -267,12 +248,18 @@ class Discovery:
                 records.pop(self.service.txt_record, None)  # `service.py` explains why
             if not self._pending_records:  # one response serves all queries that arrive during the delay
                 soonest = now + self._rng.uniform(*RESPONSE_DELAY_S)
-                self._timers.set(_Timer.RESPOND, max(soonest, self._last_multicast_at + RESPONSE_PAUSE_S))
+                self._timers.set(max(soonest, self._last_multicast_at + RESPONSE_PAUSE_S), self._send_delayed_response)
             self._pending_records |= records
         elif link.has(source[0]) and self._unicast_budget.take(now):  # a legacy query (RFC 6762 §6.7)
             legacy_records = [replace(record, flush=False) for record in records]
             response = Packet(packet.id, response=True, questions=packet.questions[:1], records=legacy_records)
             out.append(SendResponse(link, encode(response), to=source))
+
+    def _send_delayed_response(self, now: float, out: list[Action]) -> None:
+        records = list(self._pending_records)
+        # Clear the set first, so that later queries are answered even if encoding raises.
+        self._pending_records = {}
+        self._multicast_response(encode(Packet(response=True, records=records)), now, out)
 
     def _is_known_answer(self, packet: Packet, records: dict[Record, None]) -> bool:
         """Return True if the response `records` is unnecessary because the querier already knows this node.

@@ -9,9 +9,9 @@ from gossipd.core.addresses import Address
 from gossipd.core.effects import WARNING, Effect, Notice
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import Clocks, LamportClock
-from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.broadcasts import BroadcastDone, BroadcastQueue, retransmit_limit
 from gossipd.core.swim.memberlist import Memberlist
+from gossipd.core.timers import Timers
 
 QUERY_SPREAD_MIN_S = 5.0  # A query with a shorter timeout is still gossiped for this long, so that it reaches everyone.
 
@@ -30,7 +30,7 @@ class Queues:
     """
 
     def __init__(
-        self, config: SerfConfig, memberlist: Memberlist, clocks: Clocks, members: Sized, timers: Timers
+        self, config: SerfConfig, memberlist: Memberlist, clocks: Clocks, members: Sized, timers: Timers[Effect]
     ) -> None:
         self._config = config
         self._memberlist = memberlist

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from random import Random
 
+from gossipd.core.effects import Effect
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import Clocks, LamportClock
 from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.snapshot import Snapshot
-from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
+from gossipd.core.timers import Timers
 
 
 class SharedState:
@@ -26,7 +27,7 @@ class SharedState:
         self.rng = rng
         self.restored = restored
         self.snapshot = Snapshot(restored, memberlist.config.cluster)
-        self.timers = Timers()
+        self.timers: Timers[Effect] = Timers()
         self.clocks = Clocks(
             member=LamportClock(restored.clock),
             event=LamportClock(restored.event_clock),

@@ -38,7 +38,7 @@ from gossipd.core.swim.pings import PingResult, SinglePing, Step
 from gossipd.core.swim.prober import Prober
 from gossipd.core.swim.state import MemberStates, is_usable
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT, Member, address_of, far_apart
-from gossipd.core.timers import TimerQueue, TokenBucket
+from gossipd.core.timers import Timers, TokenBucket
 from gossipd.core.wire.messages import Alive, Dead, Suspect
 
 UNANSWERED_MAX = 32
@@ -60,20 +60,6 @@ DEATH_PINGS = 3
 VERIFY_SPREAD_S = 0.02
 """The longest random delay before a verifying push/pull, per member of the cluster. All members receive a claim at
 about the same time, and must not all connect at once."""
-
-
-@dataclass(frozen=True, slots=True)
-class FetchTimer:
-    """The timer that ends the random delay before the member `name` is asked for its entry about itself."""
-
-    name: str
-
-
-@dataclass(frozen=True, slots=True)
-class LeaveTimer:
-    """The timer that ends one wait for the member `name` to refute its leave message."""
-
-    name: str
 
 
 @dataclass(slots=True)
@@ -106,7 +92,7 @@ class ClaimVerifier:
         # The newest dead message about each member that is being pinged because of one, with its source.
         self._pending_deaths: dict[str, tuple[Dead, Address | None]] = {}
         self._pending_leaves: dict[str, _PendingLeave] = {}
-        self._timers: TimerQueue[FetchTimer | LeaveTimer] = TimerQueue()
+        self._timers: Timers[Effect] = Timers()
         self._retry_budget = TokenBucket(RETRIES_PER_S, RETRY_BURST)
         self._trust_budget = TokenBucket(TRUSTED_PER_S, TRUSTED_AT_ONCE)
 
@@ -116,17 +102,12 @@ class ClaimVerifier:
 
     def advance(self, now: float, out: list[Effect]) -> None:
         """Start the verifying push/pulls that are due, and resend or apply the leave messages whose wait has ended."""
-        while (timer := self._timers.pop_due(now)) is not None:
-            match timer:
-                case FetchTimer(name):
-                    if member := self._states.members.get(name):
-                        self._prober.fetch_own_entry(member.address, now, out)
-                case LeaveTimer(name):
-                    self._on_leave_timer(name, now, out)
+        self._timers.advance(now, out)
 
     def discard_leaves(self) -> None:
         """Drop the leave messages that are held back. All other claims end with their pings."""
-        self._timers.cancel(*map(LeaveTimer, self._pending_leaves))
+        for name in self._pending_leaves:
+            self._timers.cancel(self._on_leave_timer, name)
         self._pending_leaves.clear()
 
     # Alive messages
@@ -262,9 +243,13 @@ class ClaimVerifier:
 
     def _schedule_fetch(self, member: Member, now: float) -> None:
         """Schedule a push/pull that fetches the member's entry about itself, unless one is already scheduled."""
-        timer = FetchTimer(member.name)
-        if timer not in self._timers:
-            self._timers.set(timer, now + VERIFY_SPREAD_S * len(self._states.members) * self._rng.random())
+        if not self._timers.is_set(self._fetch, member.name):
+            delay_s = VERIFY_SPREAD_S * len(self._states.members) * self._rng.random()
+            self._timers.set(now + delay_s, self._fetch, member.name)
+
+    def _fetch(self, name: str, now: float, out: list[Effect]) -> None:
+        if member := self._states.members.get(name):
+            self._prober.fetch_own_entry(member.address, now, out)
 
     def on_self_reported_alive(self, alive: Alive, now: float, out: list[Effect]) -> None:
         """Apply a member's entry about itself, even if it has a new address or a far incarnation.
@@ -407,5 +392,5 @@ class ClaimVerifier:
 
     def _forward_leave(self, member: Member, dead: Dead, now: float, out: list[Effect]) -> None:
         """Send a member its own leave message with a ping, and start the wait for a refutation in the ack."""
-        self._timers.set(LeaveTimer(member.name), now + self._config.probe_timeout_s / 4)
+        self._timers.set(now + self._config.probe_timeout_s / 4, self._on_leave_timer, member.name)
         self._prober.ping_with_claim(member, dead, out)

@@ -15,9 +15,9 @@ FIREWALL_ERROR = "EPERM"
 """The error with which the kernel rejects a packet that the local firewall drops."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Probe:
-    """One probe of `member` that is in progress."""
+    """One probe of `member` that is in progress. It is hashed by identity, as the subject of its timers."""
 
     seq: int
     member: Member

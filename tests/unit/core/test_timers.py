@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from gossipd.core.timers import STALE_ENTRIES_MAX, LogBackoff, TimerQueue, TokenBucket
+from gossipd.core.timers import STALE_ENTRIES_MAX, LogBackoff, TimerQueue, Timers, TokenBucket
 
 
 def pop_all(timers: TimerQueue[str], now: float) -> list[str]:
@@ -24,7 +24,8 @@ def test_replaced_and_cancelled_deadlines_never_expire():
     timers = TimerQueue[str]()
     timers.set("cancelled", 1.0)
     timers.set("kept", 500.0)
-    timers.cancel("cancelled", "unknown")
+    timers.cancel("cancelled")
+    timers.cancel("unknown")
     for deadline in range(3 * STALE_ENTRIES_MAX):  # This many replacements also rebuild the heap.
         timers.set("replaced", float(deadline))
     timers.set("replaced", 400.0)
@@ -80,3 +81,29 @@ def test_timers_keep_their_order_when_the_heap_is_rebuilt():
         for _ in range(replacements):
             timers.set("middle", 2.0)
         assert pop_all(timers, 3.0) == ["early", "middle", "late"]
+
+
+class Bell:
+    def ring(self, name, now, out):
+        out.append((self, name, now))
+
+
+def test_each_object_and_subject_has_its_own_timer():
+    timers, first, second, out = Timers(), Bell(), Bell(), []
+    timers.set(2.0, first.ring, "a")
+    timers.set(1.0, second.ring, "a")
+    timers.set(1.0, first.ring, "b")
+    timers.set(4.0, first.ring, "c")
+    timers.cancel(first.ring, "b")
+    timers.advance(3.0, out)
+    assert out == [(second, "a", 3.0), (first, "a", 3.0)]
+    assert timers.is_set(first.ring, "c") and not timers.is_set(first.ring, "a")
+
+
+def test_only_set_moves_a_running_timer():
+    timers, bell = Timers(), Bell()
+    timers.set_if_idle(2.0, bell.ring, "a")
+    timers.set_if_idle(1.0, bell.ring, "a")
+    assert timers.deadline(bell.ring, "a") == 2.0
+    timers.set(3.0, bell.ring, "a")
+    assert timers.next_deadline() == 3.0

@@ -16,8 +16,6 @@ from gossipd.core.effects import Emit, Reply, SendDatagram
 from gossipd.core.events import MEMBER_JOIN, MemberEvent, UserEvent
 from gossipd.core.mdns.discovery import Discovery
 from gossipd.core.swim import push_pull
-from gossipd.core.swim.gossiper import PUSH_PULL
-from gossipd.core.swim.prober import TICK
 from gossipd.daemon.gossip import join
 from gossipd.daemon.handlers.dispatch.dispatcher import Executor
 from gossipd.daemon.log.notices import INTERNAL_ERROR_INTERVAL_S
@@ -87,8 +85,8 @@ def unset_timers(node: Any) -> list[bool]:
     return [
         timers.deadline(key) == inf
         for timers, key in (
-            (node.prober._timers, (TICK, 0)),
-            (node.gossiper._timers, PUSH_PULL),
+            (node.prober._timers, node.prober._on_tick),
+            (node.gossiper._timers, node.gossiper._periodic_push_pull),
             (node.serf._timers, node.serf.roster.reap),
             (node.serf._timers, node.serf.roster.reconnect),
         )

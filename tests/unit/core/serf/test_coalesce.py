@@ -13,9 +13,9 @@ from gossipd.core.serf.coalesce import HELD_MEMBERS_MAX, PRESENT, MemberCoalesce
 from gossipd.core.serf.members.roster import ALIVE, FAILED, Change
 from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.snapshot import Snapshot
-from gossipd.core.serf.timers import Timers
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.table import Member
+from gossipd.core.timers import Timers
 from tests.support.serf import replay
 from tests.unit.core.serf.vectors import load
 

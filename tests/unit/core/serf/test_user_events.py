@@ -21,8 +21,8 @@ from gossipd.core.serf.messages import (
     encode_user_event,
 )
 from gossipd.core.serf.restored_state import RestoredState
-from gossipd.core.serf.timers import Timers
 from gossipd.core.serf.user_events import HELD_MAX, HELD_S, RING_BYTES_MAX
+from gossipd.core.timers import Timers
 from gossipd.errors import CommandError, WireError
 from tests.support.serf import SOURCE, SerfBench, replay
 from tests.unit.core.serf.vectors import load

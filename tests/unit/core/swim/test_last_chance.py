@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.swim.prober import TICK, ProberTimer
 from gossipd.core.swim.state import WITHOUT_EVIDENCE_S
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT, Member
 from gossipd.core.wire.messages import Ack, Ping, PushPull, PushPullEntry, Suspect
@@ -18,7 +17,7 @@ def suspected_by(*accusers: str) -> tuple[Bench, Member]:
     """Return a node that makes no probes, and its member bea, which the accusers have suspected since time 0."""
     bench = Bench(push_pull_interval_s=0.0)
     bea, *_ = bench.add("bea", "cal", "dan", "eve")
-    bench.prober._timers.cancel(ProberTimer(TICK))
+    bench.prober._timers.cancel(bench.prober._on_tick)
     bench.states.on_suspected_by_other = lambda member, now, out: None
     for accuser in accusers:
         bench.states.on_suspect(Suspect(1, "bea", accuser), NON_MEMBER, 0.0, bench.out)

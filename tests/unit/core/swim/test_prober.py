@@ -12,7 +12,7 @@ from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.pings import PINGS_MAX
 from gossipd.core.swim.probe_history import ProbeResult
-from gossipd.core.swim.prober import STRAY_REFUSAL_GAP_S, TICK, VERIFICATIONS_MAX, ProberTimer
+from gossipd.core.swim.prober import STRAY_REFUSAL_GAP_S, VERIFICATIONS_MAX
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT, Member, MemberState
 from gossipd.core.wire.messages import Ack, Dead, Err, IndirectPing, Nack, Ping, Suspect
 from gossipd.core.wire.reasons import DECRYPT_FAILED
@@ -367,7 +367,7 @@ def test_our_own_suspect_is_sent_the_suspicion_once_more_before_it_is_declared_d
     bench.states.on_suspect(Suspect(1, "bea", "me"), None, 0.0, bench.out)
     bench.clear_broadcasts()
     end = 4000.0
-    bench.prober._timers.cancel(ProberTimer(TICK))  # Only the suspicion timer is to run.
+    bench.prober._timers.cancel(bench.prober._on_tick)  # Only the suspicion timer is to run.
     advance_to(bench, end - 0.501)
     assert bench.packets(bea.address) == []
     advance_to(bench, end - 0.5)

@@ -10,7 +10,7 @@ from gossipd.core.effects import OpenExchange, SendDatagram
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.config import PROFILES
-from gossipd.core.swim.prober import TCP_MARGIN_S, TICK, ProberTimer
+from gossipd.core.swim.prober import TCP_MARGIN_S
 from gossipd.core.swim.silence import ATTEMPTS_PER_FOLLOW_UP, PINGS_PER_FOLLOW_UP
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT
 from gossipd.core.wire.messages import Ack, IndirectPing, Nack, Ping, Suspect
@@ -30,7 +30,7 @@ class SilentMember:
         self.pings: list[tuple[float, Ping]] = []
         self.connections = 0
         self._nacked: list[int] = []
-        self.bench.prober._timers.cancel(ProberTimer(TICK))
+        self.bench.prober._timers.cancel(self.bench.prober._on_tick)
         self.bench.prober.verify(self.bea, 0.0, self.bench.out)
         self._respond(0.0)
 
@@ -91,7 +91,7 @@ def probe_whose_end_overtakes_its_tcp_ping() -> Bench:
     """Probe bea in a process that runs late: at 1.1 s, the probe's timer fires before the TCP ping reports."""
     bench = Bench()
     (bea,) = bench.add("bea")
-    bench.prober._timers.cancel(ProberTimer(TICK))
+    bench.prober._timers.cancel(bench.prober._on_tick)
     bench.prober.verify(bea, 0.0, bench.out)
     bench.run(0.5)
     bench.prober.advance(1.1, bench.out)
