@@ -4,34 +4,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator, Callable, Collection
-from dataclasses import dataclass
 
 from gossipd.config.schema import NEEDS_RESTART, Config
 from gossipd.core.events import Event
-from gossipd.daemon.engine import Engine
-from gossipd.daemon.gossip.join import Joiner
-from gossipd.daemon.gossip.seeds import Seeds
 from gossipd.daemon.handlers.dispatch.service_launcher import ServiceLauncher
 from gossipd.daemon.handlers.launch.launcher import Launcher
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.member_events import log_member_event
-from gossipd.daemon.settings.reload import Reloader
-from gossipd.daemon.settings.settings import Settings
+from gossipd.daemon.rpc.backend import Backend
 from gossipd.daemon.signals import run_signals
-from gossipd.daemon.tasks import Tasks
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RunningDaemon:
-    """The parts of a started daemon that a frontend uses. Tasks started in `tasks` end with the daemon."""
-
-    engine: Engine
-    settings: Settings
-    reloader: Reloader
-    joiner: Joiner
-    seeds: Seeds
-    tasks: Tasks
 
 
 class Frontend:
@@ -57,7 +39,7 @@ class Frontend:
         """Write the log lines for an event."""
         log_member_event(event)
 
-    def on_started(self, daemon: RunningDaemon) -> None:
+    def on_started(self, daemon: Backend) -> None:
         """Start joining the cluster. This is called once all subsystems are running."""
         daemon.tasks.start_loop(daemon.seeds.run)
 
@@ -69,7 +51,7 @@ class Frontend:
         path = os.environ.get("GOSSIPD_HANDLERS", "")
         return ServiceLauncher(path, rpc_address) if path else LocalLauncher(rpc_address)
 
-    async def run_signals(self, daemon: RunningDaemon, signals: AsyncIterator[int]) -> None:
+    async def run_signals(self, daemon: Backend, signals: AsyncIterator[int]) -> None:
         """Handle signals until cancelled."""
         await run_signals(daemon.engine, signals, daemon.settings, daemon.reloader)
 

@@ -14,7 +14,6 @@ from trio.testing import wait_all_tasks_blocked
 from gossipd.config.schema import SETTINGS
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.guard import Guard
-from gossipd.daemon.frontend import RunningDaemon
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.lifecycle import EXIT_GAVE_UP, EXIT_NAME_LOST, Lifecycle
@@ -45,7 +44,7 @@ class Agent:
         self.reload_error = None
 
     def daemon(self, tasks=None):
-        return RunningDaemon(engine=self, settings=self, reloader=self, joiner=self, seeds=self, tasks=tasks)
+        return SimpleNamespace(engine=self, settings=self, reloader=self, joiner=self, seeds=self, tasks=tasks)
 
     @asynccontextmanager
     async def started(self):

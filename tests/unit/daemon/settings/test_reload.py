@@ -21,8 +21,9 @@ from gossipd.config.source import ConfigSource
 from gossipd.core.effects import NameLost
 from gossipd.daemon import app
 from gossipd.daemon.access import PeerCredentials
-from gossipd.daemon.frontend import Frontend, RunningDaemon
+from gossipd.daemon.frontend import Frontend
 from gossipd.daemon.rpc import server
+from gossipd.daemon.rpc.backend import Backend
 from gossipd.daemon.settings.warnings import read_settings
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.rpc.fakes import NoLog
@@ -41,13 +42,13 @@ class Daemon(Frontend):
             f'rpc.socket = "{self.socket}"\nserf.leave_propagate_delay = "10ms"\n'
         )
         super().__init__(partial(read_settings, [str(self.file)], ConfigSource({})))
-        self.running: RunningDaemon
+        self.running: Backend
         self.code = -1
 
     def write(self, text: str) -> None:
         self.file.write_text(self._base + text)
 
-    def on_started(self, daemon: RunningDaemon) -> None:
+    def on_started(self, daemon: Backend) -> None:
         self.running = daemon
         super().on_started(daemon)
 
