@@ -14,7 +14,7 @@ from gossipd.model.services.tags import Announcement, announcements
 
 def list_instances(members: Collection[Member], names: Iterable[str] = ()) -> list[ServiceInstance]:
     """Return the instances of the named services, or else of all, by service and member. `members` is the cluster."""
-    catalog = Catalog.from_tags(members, lambda member: member.tags)
+    catalog = Catalog(members, lambda member: announcements(member.tags))
     wanted = sorted(set(names)) or catalog.names()
     return [ServiceInstance(instance) for name in wanted for instance in catalog.instances(name)]
 

@@ -14,7 +14,7 @@ from gossipd.core.alerting.recovery import Ending
 from gossipd.core.alerting.sightings import Sighting
 from gossipd.core.alerting.survey import LOST_MAX, Survey
 from gossipd.core.diagnosis.rules.troubles import explain
-from gossipd.core.serf.tags import decode_services, decode_tags
+from gossipd.core.serf.tags import decode_tags, service_names
 from gossipd.core.swim.causes import Cause
 from gossipd.model.advice import Advice, advice_text, advise, command
 from gossipd.model.trouble_groups import TroubleGroup, group_troubles
@@ -82,7 +82,7 @@ def describe(survey: Survey, sightings: Sequence[Sighting]) -> list[Described]:
 
 def services_of(survey: Survey, names: Iterable[str]) -> list[str]:
     members = filter(None, map(survey.member, names))
-    return sorted({one.service for member in members for one in decode_services(member.meta)})
+    return sorted({service for member in members for service in service_names(member.meta)})
 
 
 def with_observer(text: str, name: str) -> str:

@@ -12,7 +12,7 @@ from itertools import islice
 from gossipd.core.api.documents import InstanceEntry, NodeCheck, NodeEntry, Parts, encode, status_of
 from gossipd.core.api.label_store import LabelStore
 from gossipd.core.api.requests import SERVICE_ROUTES, Route, Selection
-from gossipd.core.serf.tags import decode_services, decode_tags
+from gossipd.core.serf.tags import decode_tags, service_names
 from gossipd.core.swim.table import Member, Status
 from gossipd.model.panic_threshold import GONE
 from gossipd.model.services.catalog import Catalog, Used
@@ -110,7 +110,7 @@ class Directory:
             return
         tags = decode_tags(member.meta)
         is_gone = member.status in GONE
-        services = [said.service for said in decode_services(member.meta)]
+        services = service_names(member.meta)
         self._labels.follow(name, tags.get(LABELS_TAG, ""), is_alive=not is_gone)
         node = self.node_entry(member)
         earlier = self.by_node.get(name, {})

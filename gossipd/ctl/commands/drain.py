@@ -9,7 +9,7 @@ from functools import partial
 from shlex import join
 
 from gossipd.base.text import printable
-from gossipd.client.blocking import ConnectionLost, ServiceInstance, TimedOut
+from gossipd.client.blocking import ConnectionLost, TimedOut
 from gossipd.client.daemon_state import DaemonState
 from gossipd.client.drains import NotDrained, StillDrained, UnknownServices
 from gossipd.client.operations.drain import (
@@ -30,7 +30,7 @@ from gossipd.ctl.service_names import suggest_service
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, show_message, warn
 from gossipd.ctl.text.progress import Progress
-from gossipd.model.services.tags import describe_reason
+from gossipd.model.services.tags import describe_state
 
 DRAIN_WAIT_S = 5.0  # the default of --wait: time for gossip, a handler's interval and a balancer's reload
 UNDRAIN_WAIT_S = 60.0
@@ -94,7 +94,7 @@ def _undrain(arguments: Arguments, names: list[str]) -> int:
     wait_s = arguments.seconds("wait", UNDRAIN_WAIT_S, minimum=0.0)
     result = _run_operation(arguments, names, wait_s)
     lines = [f"removed the drain of {name}, which is not a service of this node" for name in result.obsolete]
-    lines += [f"{instance.name} is {_describe_state(instance)} on {result.node}" for instance in result.instances]
+    lines += [f"{one.name} is {describe_state(one.state, one.reason)} on {result.node}" for one in result.instances]
     _show(result, lines or ["undrained; this node has no services"], arguments)
     if late := result.not_up:
         warn(f"undrained, but not up after {wait_s:g} s: {', '.join(late)}; for advice, run:", "gossipctl status")
@@ -175,7 +175,3 @@ def _show(result: DrainResult, lines: list[str], arguments: Arguments) -> None:
 
 def _describe_doubt(doubt: Doubt) -> str:
     return _DOUBTS[doubt.cause].format(error=doubt.error, pinged=", ".join(doubt.pinged))
-
-
-def _describe_state(instance: ServiceInstance) -> str:
-    return f"{instance.state} ({describe_reason(instance.reason)})" if instance.reason else instance.state

@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Container, Hashable, Iterable,
 from typing import Generic, NamedTuple
 
 from gossipd.model.panic_threshold import GONE, Failure, ListedMember, M, serving_members, without_left_or_displaced
-from gossipd.model.services.tags import Announcement, ServiceState, announcements, instance_tags
+from gossipd.model.services.tags import Announcement, ServiceState, instance_tags
 from gossipd.model.stops import StopKind
 
 _LISTED = ("alive", "failed")  # Only members with these statuses have instances.
@@ -222,11 +222,6 @@ class Catalog(Generic[M]):
             self._add(member)
         for service in [service for service in self._history if service not in self._services]:
             del self._history[service]
-
-    @classmethod
-    def from_tags(cls, members: Collection[M], tags_of: Callable[[M], Mapping[str, str]]) -> Catalog[M]:
-        """Return the catalog of members whose tags `tags_of` returns."""
-        return cls(members, lambda member: announcements(tags_of(member)))
 
     # Changing
 

@@ -132,6 +132,11 @@ def has_drain(tags: Mapping[str, str], service: str) -> bool:
     return YES in (tags.get(DRAIN_ALL), tags.get(DRAIN_PREFIX + service))
 
 
+def describe_state(state: str, reason: str | None) -> str:
+    """Return the state of an instance with its reason, if it has one, as in "down (HTTP status 503)"."""
+    return f"{state} ({describe_reason(reason)})" if reason else state
+
+
 def describe_reason(reason: str) -> str:
     """Return the text for people that a reason stands for. An unknown reason stands for itself."""
     kind, _, number = reason.partition("-")

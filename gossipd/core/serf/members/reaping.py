@@ -16,7 +16,7 @@ from gossipd.base.text import to_bytes
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.members.departures import MISSING_KEPT_S, Departure, Departures
 from gossipd.core.serf.messages import MEMBERS_MAX, NAMES_BYTES_MAX
-from gossipd.core.serf.tags import decode_services
+from gossipd.core.serf.tags import service_names
 from gossipd.core.swim.table import Member, Status
 from gossipd.core.wire.codec import NAME_MAX
 
@@ -41,13 +41,13 @@ def due_names(departures: Departures, table: Mapping[str, Member], config: SerfC
     """Return the names of the members to reap now, with the failed ones first."""
     failed = [name for name, entry in departures.failed.items() if is_due(entry, config, now)]
     left = [name for name, entry in departures.left.items() if is_due(entry, config, now)]
-    if not any(_services_of(table[name]) for name in left):
+    if not any(service_names(table[name].meta) for name in left):
         return failed + left
-    providers = Counter(service for member in table.values() for service in _services_of(member))
-    providers.subtract(service for name in failed for service in _services_of(table[name]))
+    providers = Counter(service for member in table.values() for service in service_names(member.meta))
+    providers.subtract(service for name in failed for service in service_names(table[name].meta))
     dispensable = []
     for name in left:
-        services = _services_of(table[name])
+        services = service_names(table[name].meta)
         if all(providers[service] > 1 for service in services):
             providers.subtract(services)
             dispensable.append(name)
@@ -60,10 +60,6 @@ def displaced_name(departures: Departures, members: int, members_bytes: int) -> 
         return None
     oldest = [next(iter(entries.values())) for entries in (departures.failed, departures.left) if entries]
     return min(oldest, key=lambda entry: entry.since).name if oldest else None
-
-
-def _services_of(member: Member) -> list[str]:
-    return [announced.service for announced in decode_services(member.meta)]
 
 
 def push_pull_bytes(member: Member) -> int:

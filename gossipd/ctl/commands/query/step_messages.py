@@ -13,7 +13,7 @@ from gossipd.ctl.text.output import warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.short_names import shorten_names
 from gossipd.model.ranges import fold
-from gossipd.model.services.tags import Announcement, describe_reason
+from gossipd.model.services.tags import Announcement, describe_state
 
 NAME_WIDTH = 20  # a longer name would push the reason for a wait off the progress line
 
@@ -128,7 +128,9 @@ def describe_unready(member: Unready) -> str:
     """Return why a member is not ready, such as "its service web is drained"."""
     match member.obstacle:
         case Obstacle.SERVICES_NOT_UP:
-            return " and ".join(f"its service {name} is {_describe_state(state)}" for name, state in member.not_up)
+            return " and ".join(
+                f"its service {name} is {_describe_announcement(state)}" for name, state in member.not_up
+            )
         case Obstacle.LAST_INSTANCE:
             return f"no member outside its batch has {' or '.join(member.needed)} up, which only --force allows"
         case Obstacle.NOT_ALIVE:
@@ -145,7 +147,7 @@ def describe_unready(member: Unready) -> str:
             return "the run ended before it had settled"
 
 
-def _describe_state(service: Announcement | None) -> str:
+def _describe_announcement(service: Announcement | None) -> str:
     if service is None:
         return "no longer announced"
-    return f"{service.state} ({describe_reason(service.reason)})" if service.reason else service.state
+    return describe_state(service.state, service.reason)

@@ -20,7 +20,7 @@ def member(number, value, status="alive", since=100.0, **attributes):
 
 
 def catalog_of(*members):
-    return Catalog.from_tags(members, lambda one: decode_tags(one.meta))
+    return Catalog(members, lambda one: announcements(decode_tags(one.meta)))
 
 
 def used(*members):
