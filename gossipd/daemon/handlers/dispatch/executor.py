@@ -237,10 +237,8 @@ class Executor:
             self._engine.count("handler refusals")
             if isinstance(error, CannotVerify):
                 self.faults.of(handler).note_error(event, error)
-            suppressed = self._refusal_warnings.admit(handler.script, self._engine.clock())
-            if suppressed is not None:
-                suffix = suppressed_suffix(suppressed)
-                log.warning("signature refused %s reason=%r%s", describe_run(handler, event), error.reason, suffix)
+            line = f"signature refused {describe_run(handler, event)} reason={error.reason!r}"
+            self._refusal_warnings.log(log, logging.WARNING, line, handler.script, self._engine.clock())
         else:
             self._engine.count("handler failures")
             self.faults.of(handler).note_error(event, error)

@@ -50,7 +50,7 @@ from gossipd.daemon.handlers.service.protocol import (
 )
 from gossipd.daemon.handlers.signatures.claim import REFUSAL_LOG_INTERVAL_S, CannotVerify, Claim, Refused
 from gossipd.daemon.log import output as logs
-from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
+from gossipd.daemon.log.throttle import Throttle
 from gossipd.daemon.system.systemd import Notifier
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks
@@ -324,10 +324,8 @@ class HandlerService:
 
     def _log_refusal(self, request: Request, refusal: Refused) -> None:
         """Log that a query was refused, unless one for the same script was logged recently."""
-        suppressed = self._refusals.admit(abbreviate(request.script), trio.current_time())
-        if suppressed is not None:
-            suffix = suppressed_suffix(suppressed)
-            log.warning("signature refused %s reason=%r%s", describe_request(request), refusal.reason, suffix)
+        line = f"signature refused {describe_request(request)} reason={refusal.reason!r}"
+        self._refusals.log(log, logging.WARNING, line, abbreviate(request.script), trio.current_time())
 
     def _log_long_wait(self, waiting_script: str, running_script: str) -> None:
         """Log that a script holds up another. If a previous daemon requested it, the current one cannot log this."""
