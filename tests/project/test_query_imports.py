@@ -64,11 +64,11 @@ def test_whatever_a_query_may_import_later_is_loaded_before_it_is_sent(entry, vi
         (f"{QUERY}.signing_advice", "signing_failure"),
     ],
 )
-def test_the_gossipctl_of_c2ecb1ac_finds_what_it_imports_after_it_has_upgraded_itself(module, names):
+def test_the_gossipctl_of_20261227132710_finds_what_it_imports_after_it_has_upgraded_itself(module, names):
     assert set(names.split()) <= set(dir(import_module(module)))
 
 
-def test_a_stopped_run_is_explained_with_only_what_the_summary_of_c2ecb1ac_has(capsys, monkeypatch):
+def test_a_stopped_run_is_explained_with_only_what_the_summary_of_20261227132710_has(capsys, monkeypatch):
     monkeypatch.setattr("syslog.syslog", lambda priority, text: None)
     empty = "acked answered done no_result no_handler unsupported unknown no_ack not_alive not_asked missed not_back"
     summary = SimpleNamespace(**{name: [] for name in empty.split()}, failed=["web1"], is_wait_over=False)

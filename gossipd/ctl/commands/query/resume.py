@@ -1,7 +1,7 @@
 """Tells the user why a rolling run has stopped, and how to resume it or to cancel a command.
 
-The gossipctl of c2ecb1ac imports this module after it has upgraded itself, so it may use only what the other modules
-had at that commit (docs/compatibility.md).
+gossipctl 0.1.20261227132710 imports this module after it has upgraded itself, so it may use only what the other
+modules had in that version (docs/compatibility.md).
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class StoppedRun:
         self._options = options
         self._summary = summary
         self._wait_s = options.plan.wait_s
-        self._needs_force: bool = getattr(summary, "needs_force", False)  # the summary of c2ecb1ac lacks it
+        self._needs_force: bool = getattr(summary, "needs_force", False)  # the summary of the old gossipctl lacks it
 
     def report(self, payload: bytes | None, member_names: set[str], typed_order: Sequence[str] = ()) -> None:
         """Print the reason and the command that resumes the run, unless the run is complete.
