@@ -12,7 +12,7 @@ from typing import Any
 
 import msgpack
 
-from gossipd.client.calls import OUTPUTS_BYTES_MAX, OUTPUTS_MAX
+from gossipd.core.serf.blobs.outputs import OUTPUTS_BYTES_MAX, OUTPUTS_MAX
 
 MIB = 1 << 20
 PACKET_BYTES = 800  # how much of an output, less the length of the member's name, is sent with the result

@@ -33,7 +33,6 @@ def send_in_pieces(client, *values):
 
 
 def test_the_clients_know_the_limits_of_the_daemon():
-    assert (calls.OUTPUTS_MAX, calls.OUTPUTS_BYTES_MAX) == (outputs.OUTPUTS_MAX, outputs.OUTPUTS_BYTES_MAX)
     assert calls.BODY_BYTES_MAX == packing.BODY_BYTES_MAX
     assert calls.EXTRA_WAIT_S["outputs"] == outputs.REQUEST_TIMEOUT_S
 
