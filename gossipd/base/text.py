@@ -4,6 +4,8 @@ Names, tags and payloads are arbitrary bytes on the wire. As text, bytes that ar
 (`surrogateescape`), so converting back restores the original bytes.
 """
 
+from time import gmtime, strftime
+
 
 def to_bytes(text: str) -> bytes:
     """Encode `text` as UTF-8, turning lone surrogates back into the bytes that they stand for."""
@@ -61,7 +63,5 @@ def format_duration(seconds: float) -> str:
 
 def rfc3339(moment: float) -> str:
     """Format the Unix time `moment` as an RFC 3339 timestamp in UTC, with milliseconds."""
-    from time import gmtime, strftime
-
     seconds, milliseconds = divmod(int(moment * 1000), 1000)
     return f"{strftime('%Y-%m-%dT%H:%M:%S', gmtime(seconds))}.{milliseconds:03d}Z"

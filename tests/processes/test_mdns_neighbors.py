@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.core.mdns.messages import AAAA, PTR, A, Packet, Question, Record, decode, encode
+from gossipd.core.dns.messages import AAAA, PTR, A, Question
+from gossipd.core.mdns.messages import Packet, Record, decode, encode
 from gossipd.core.mdns.service import ServiceRecords
 from tests.support.bridge import FIND_S, GROUP, GROUP_V6, Bridge, seen
 from tests.support.processes import ROOT, spawn, wait_until, wait_until_all_alive

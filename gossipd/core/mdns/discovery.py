@@ -21,8 +21,9 @@ from math import inf
 from random import Random
 
 from gossipd.core.addresses import Address
+from gossipd.core.dns.messages import PTR, Question
 from gossipd.core.mdns.links import MDNS_PORT, Link
-from gossipd.core.mdns.messages import PTR, Packet, Question, Record, decode, encode
+from gossipd.core.mdns.messages import Packet, Record, decode, encode
 from gossipd.core.mdns.peers import Peers
 from gossipd.core.mdns.service import TTL_S, ServiceRecords, fold_case
 from gossipd.core.timers import Timers, TokenBucket

@@ -16,8 +16,8 @@ from zlib import crc32
 
 from gossipd.base.text import to_bytes, to_text
 from gossipd.core.addresses import Address
-from gossipd.core.dns.messages import LABEL_BYTES_MAX, Name, lowercase
-from gossipd.core.mdns.messages import AAAA, ANY, PTR, SRV, TXT, A, Packet, Question, Record, encode
+from gossipd.core.dns.messages import AAAA, ANY, LABEL_BYTES_MAX, PTR, SRV, TXT, A, Name, Question, lowercase
+from gossipd.core.mdns.messages import Packet, Record, encode
 
 HOST_ADDRESSES_MAX = 8
 """How many addresses of one host are read from a packet. Every pair of an SRV record and an address becomes a peer."""

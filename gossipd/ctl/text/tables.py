@@ -6,6 +6,7 @@ from gossipd.base.text import display_width
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.text.columns import KEEP, TEXT, align, table_width
 from gossipd.ctl.text.output import DIM, colored, colors_wanted
+from gossipd.ctl.text.table_fitting import fit_table
 from gossipd.ctl.text.terminal import PROMPT_ROWS, terminal_size
 from gossipd.ctl.text.wrapping import wrap
 
@@ -34,8 +35,6 @@ def table(
     size = terminal_size()
     if size is None or table_width(heading, rows) <= size[0]:
         return align(heading, rows, color_column) + footer
-    from gossipd.ctl.text.table_fitting import fit_table
-
     roles = roles or [*[KEEP] * (len(heading) - 1), TEXT]
     text, losses = fit_table(heading, rows, roles, size[0], color_column, member_names)
     return text + footer + note_on_cuts(losses, size[0], arguments)

@@ -10,9 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossipd.core.dns.messages import ANY, PTR, SRV, TXT, A, Question
 from gossipd.core.mdns import discovery
 from gossipd.core.mdns.discovery import SHARED_QUERY_PAUSE_S, PeersFound, SendQuery, SendResponse
-from gossipd.core.mdns.messages import ANY, PTR, SRV, TXT, A, Packet, Question, Record, encode
+from gossipd.core.mdns.messages import Packet, Record, encode
 from gossipd.core.mdns.service import SERVICES, ServiceRecords, service_name
 from tests.support.paths import ROOT
 from tests.unit.core.mdns.fakes import (

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from gossipd.core.mdns.messages import AAAA, ANY, PTR, SRV, TXT, A, Packet, Question, decode, encode
+from gossipd.core.dns.messages import AAAA, ANY, PTR, SRV, TXT, A, Question
+from gossipd.core.mdns.messages import Packet, decode, encode
 from gossipd.core.mdns.service import SERVICES, ServiceRecords, service_name
 
 SERVICE = ServiceRecords("app", "ann", ("192.0.2.1", 7946))
