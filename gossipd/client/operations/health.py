@@ -10,7 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from errno import EACCES
+from math import inf
 from time import monotonic, sleep
 from typing import NamedTuple
 
@@ -140,55 +142,46 @@ def with_members(report: Report, connect: Connect, timeout_s: float) -> Report:
     return report
 
 
+@dataclass(slots=True)
 class _Attempts:
     """Makes the attempts of `wait_for_health`, all of which end by `deadline`, in monotonic seconds."""
 
-    def __init__(
-        self,
-        connect: Connect,
-        timeout_s: float,
-        deadline: float,
-        members_min: int,
-        test_extra_s: float,
-        is_acceptable: Callable[[Report], bool],
-        on_report: Callable[[Report], None],
-    ) -> None:
-        self.last_report: Report | None = None
-        self._connect = connect
-        self._timeout_s = timeout_s
-        self._deadline = deadline
-        self._members_min = members_min
-        self._test_extra_s = test_extra_s
-        self._is_acceptable = is_acceptable
-        self._on_report = on_report
-        self._next_test_at = monotonic()
+    connect: Connect
+    timeout_s: float
+    deadline: float
+    members_min: int
+    test_extra_s: float
+    is_acceptable: Callable[[Report], bool]
+    on_report: Callable[[Report], None]
+    next_test_at: float = -inf
+    last_report: Report | None = None
 
     def make(self) -> Report:
         """Connect to the daemon and return its report. Raises ClientError."""
-        with self._connect(self._request_timeout_s()) as client:
+        with self.connect(self._request_timeout_s()) as client:
             health = client.health()
             report = self._report(client, health, is_tested=not health.can_check)
-            if report.is_tested or (not self._is_acceptable(report) and monotonic() < self._next_test_at):
+            if report.is_tested or (not self.is_acceptable(report) and monotonic() < self.next_test_at):
                 return report
-            client.timeout_s = self._request_timeout_s() + self._test_extra_s
+            client.timeout_s = self._request_timeout_s() + self.test_extra_s
             try:
                 health = client.check()
             except TimedOut:
                 return report
-            self._next_test_at = monotonic() + RETEST_INTERVAL_S
+            self.next_test_at = monotonic() + RETEST_INTERVAL_S
             return self._report(client, health, is_tested=True)
 
     def _report(self, client: Client, health: Health, is_tested: bool) -> Report:
         """Return the report for `health`, and pass it on as progress."""
         members_needed = 0
-        if self._members_min:
+        if self.members_min:
             client.timeout_s = self._request_timeout_s()
             # `Health.members` would include the members that have failed or are leaving.
-            members_needed = max(self._members_min - len(client.members(status="alive")), 0)
+            members_needed = max(self.members_min - len(client.members(status="alive")), 0)
         self.last_report = Report(health, members_needed, is_tested)
-        self._on_report(self.last_report)
+        self.on_report(self.last_report)
         return self.last_report
 
     def _request_timeout_s(self) -> float:
         """Return the time limit for the next request. It is rounded, because it appears in error messages."""
-        return min(self._timeout_s, max(round(self._deadline - monotonic(), 1), REQUEST_TIMEOUT_MIN_S))
+        return min(self.timeout_s, max(round(self.deadline - monotonic(), 1), REQUEST_TIMEOUT_MIN_S))
