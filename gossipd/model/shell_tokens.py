@@ -16,11 +16,15 @@ NESTING_MAX = 4  # Callers follow `sh -c` and substitutions to this depth.
 
 # Repeated groups are atomic instead of possessive, which can end a match at the wrong position in Python 3.11.2.
 _QUOTED = r"""'[^']*'|"(?>(?:\\.|[^"\\]+)*)"|\\."""
+_DOLLAR_QUOTED = r"\$'(?>(?:\\.|[^'\\]+)*)'"
 _BACKQUOTED = r"(?P<backquoted>`(?>(?:\\.|[^`\\]+)*)`?)"
-_PIECE = rf"""(?sx) (?P<space>[^\S\n]+ | (?<![^\s;&|(])\#[^\n]*) | \\\n | {_BACKQUOTED} | (?P<opening>[$<>]\()
+_PIECE = rf"""(?sx) (?P<space>[^\S\n]+ | \#[^\n]*) | \\\n | {_BACKQUOTED} | (?P<opening>[$<>]\()
     | (?P<redirection>(?:\d*+|&)(?:<<-|[<>]{{1,3}}[&|]?)) | (?P<operator>&& | \|\| | \|&? | (?<!=)\(\) | [;&()\n])
-    | (?P<text>'[^']*'? | \$'(?>(?:\\.|[^'\\]+)*)'? | \\. | [^\s;&|()<>'"`$\\]+ | .)"""
-_PIECE_IN_QUOTES = rf"""(?sx) {_BACKQUOTED} | (?P<opening>\$\() | (?P<text>\\. | [^"`$\\]+ | .)"""
+    | (?P<text>'[^']*' | {_DOLLAR_QUOTED}? | \\. | \$[${{] | [^\s;&|()<>'"`$\\]+ | .)"""
+_PIECE_IN_QUOTES = rf"""(?sx) {_BACKQUOTED} | (?P<opening>\$\() | (?P<text>\\. | \$[${{] | [^"`$\\}}']+ | .)"""
+_PIECE_IN_BRACES = _PIECE_IN_QUOTES.replace("<text>", f"""<text>{_DOLLAR_QUOTED} | '[^'}}]*' | '[^'"]*' | """)
+_PIECE_IN_WORD = _PIECE.replace(r" | \#[^\n]*", "")  # Here # begins no comment.
+_CASE = r" +\S+\s+in\s"
 _HERE_DOCUMENT = rf"\d*<<-?[ \t]*((?:{_QUOTED}|[\w.-])+)"
 
 
@@ -42,27 +46,43 @@ class Token(NamedTuple):
 
 
 def pieces(script: str) -> Iterator[Piece]:
-    """Yield the pieces of a script, without line continuations. An unclosed quotation runs to the end.
+    """Yield the pieces of a script, without line continuations.
 
     If no later line has its delimiter, << is taken for an arithmetic shift.
     """
-    unquoted, quoted, here_document = map(re.compile, (_PIECE, _PIECE_IN_QUOTES, _HERE_DOCUMENT))
+    between_words, in_word, here_document = map(re.compile, (_PIECE, _PIECE_IN_WORD, _HERE_DOCUMENT))
+    enclosed = {'"': re.compile(_PIECE_IN_QUOTES), "}": re.compile(_PIECE_IN_BRACES)}
     last_starts = {line[1]: line.start() for line in re.finditer(r"(?m)^\t*(.+)", script)}
     closers: list[str] = []  # what ends each construct that is open
     delimiters: list[str] = []  # of the here-documents that begin on the next line
+    depth = 0  # how many of the closers are parentheses
     position = 0
-    while match := (quoted if closers[-1:] == ['"'] else unquoted).match(script, position):
+    unquoted = between_words
+    while match := enclosed.get(closers[-1] if closers else "", unquoted).match(script, position):
         kind = match.lastgroup
         position = match.end()
-        is_nested = ")" in closers
+        is_nested = depth > 0
         if kind:
             yield Piece(kind, match[0], is_nested)
+            unquoted = in_word if kind in ("text", "backquoted") else between_words
         if [match[0]] == closers[-1:]:
-            closers.pop()
+            if closers.pop() == ")":
+                depth -= 1
+            unquoted = in_word
+        elif match[0] == "${":
+            closers.append("}")
+        elif (
+            is_nested
+            and match[0] == "case"
+            and closers[-1] not in enclosed
+            and re.compile(_CASE).match(script, position)
+        ):
+            closers.append("esac")  # The parenthesis after a pattern does not end the substitution.
         elif match[0] == '"':
             closers.append('"')
         elif kind == "opening" or (is_nested and kind == "operator" and match[0] == "("):
             closers.append(")")
+            depth += 1
         elif kind == "redirection" and (start := here_document.match(script, match.start())):
             delimiters.append(unquote(start[1]))
         elif kind == "operator" and match[0] == "\n":

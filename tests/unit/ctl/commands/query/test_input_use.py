@@ -58,3 +58,21 @@ def test_nested_shells_are_examined_up_to_a_limit():
     for expected in [InputUse.STORES] * NESTING_MAX + [InputUse.UNKNOWN]:
         script = f"sh -c {shlex.quote(script)}"
         assert find_input_use(script) is expected
+
+
+@pytest.mark.parametrize(
+    "before",
+    [
+        """echo "${x:-"it's"}";""",
+        """echo "${x:-"item #1"}";""",
+        """echo "${x//'"'/}";""",
+        "echo ${x:-a #b} $(echo ${x:-'}'} in any case);",
+        """echo "$(case a in a) echo '"';; (b) true;; esac)";""",
+        "echo $$ $# ${#x} $(true)#a 'b'#c;",
+        r"echo ${x:-$'a\'b'};",
+        "(true)#it's\n",
+        "echo a\\ #b;",
+    ],
+)
+def test_neither_nested_quotes_nor_a_hash_hide_the_next_command(before):
+    assert find_input_use(f"{before} cat >file; echo 'done'") == InputUse.STORES
