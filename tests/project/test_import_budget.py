@@ -9,6 +9,7 @@ import pytest
 
 from gossipd.core.commands import ChangeKeys, KeyOutcome
 from gossipd.core.serf.coordinates import Coordinate
+from tests.project.test_layers import imports_in_functions
 from tests.support.paths import ROOT
 from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import a_member
@@ -165,3 +166,13 @@ def test_commands_that_scripts_poll_avoid_slow_imports(tmp_path, line):
     with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
         _, imported = gossipctl(daemon, line)
     assert imported & {"re", "enum", "typing"} == set()
+
+
+def test_members_watch_loads_at_once_what_a_later_poll_may_need(tmp_path):
+    """An upgrade or a rollback may replace the files in between."""
+    interrupt = "import time\ndef stop(_): raise KeyboardInterrupt\ntime.sleep = stop\n"
+    with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
+        _, imported = gossipctl(daemon, "members --watch", interrupt + SCRIPT)
+    late = imports_in_functions("gossipd.ctl.commands.members.command")
+    needed = {module for function, module in late if function.startswith("_") and module.startswith("gossipd")}
+    assert needed and needed - imported == set()

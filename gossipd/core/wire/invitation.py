@@ -13,15 +13,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from hashlib import sha256
-from typing import TYPE_CHECKING
 
+from gossipd.core.wire.ciphers import KEY_BYTES, KeyPair, derive_key
 from gossipd.core.wire.codec import CLUSTER_MAX, NAME_MAX, pack, take_bytes, take_list, take_str, unpack_map
 from gossipd.core.wire.reasons import BAD_FIELD, BAD_TYPE, DECRYPT_FAILED
 from gossipd.core.wire.secure import KEY_SIZES, NONCE_SIZE, Keyring
 from gossipd.errors import WireError
-
-if TYPE_CHECKING:
-    from gossipd.core.wire.ciphers import KeyPair
 
 # The type bytes of the two messages, which are inside the encryption.
 REQUEST = 0x49
@@ -183,15 +180,11 @@ class Inviter:
 
 
 def _new_pair(entropy: Entropy) -> KeyPair:
-    from gossipd.core.wire.ciphers import KEY_BYTES, KeyPair
-
     return KeyPair(entropy(KEY_BYTES))
 
 
 def _ring(secret: bytes, direction: bytes) -> Keyring:
     """Return a keyring with the key that `secret` yields for one direction: b"request" or b"reply"."""
-    from gossipd.core.wire.ciphers import derive_key
-
     return Keyring([derive_key(secret, b"", _INFO + direction)])
 
 

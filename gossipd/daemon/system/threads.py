@@ -15,7 +15,13 @@ import gossipd.daemon.system.startup_imports  # noqa: F401 - This loads whatever
 
 PRELOAD_DELAY_S = 0.5  # This delay lets the clients that were waiting for the daemon be served first.
 IMPORT_RETRY_S = 5.0  # This is the pause after a failed import.
-CRYPTOGRAPHY_MODULES = ("gossipd.core.wire.ciphers",)
+CRYPTOGRAPHY_MODULES = (
+    "cryptography.exceptions",
+    "cryptography.hazmat.primitives.ciphers.aead",
+    "cryptography.hazmat.primitives.hashes",
+    "cryptography.hazmat.primitives.kdf.hkdf",
+    "cryptography.hazmat.primitives.asymmetric.x25519",
+)
 """The modules for encryption and invitations. They are too slow to import at every start."""
 
 T = TypeVar("T")

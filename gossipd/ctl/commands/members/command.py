@@ -21,6 +21,10 @@ CLEAR_SCREEN = "\x1b[H\x1b[J"
 def run(arguments: Arguments) -> int:
     """List the members that match the command line, and return the exit status."""
     if arguments.flag("watch"):
+        # An upgrade may replace the files while this runs, so load all that a later poll may need.
+        import gossipd.ctl.commands.members.details
+        import gossipd.ctl.commands.members.view
+        import gossipd.ctl.member_names  # noqa: F401
         from gossipd.ctl.text.progress import exit_when_reader_closes
 
         exit_when_reader_closes()

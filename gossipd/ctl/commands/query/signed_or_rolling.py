@@ -6,7 +6,6 @@ as in plain.py: an upgrade of the whole system may remove this version of Python
 
 from __future__ import annotations
 
-import atexit  # noqa: F401
 import grp  # noqa: F401
 import unicodedata  # noqa: F401
 
