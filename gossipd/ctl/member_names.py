@@ -137,7 +137,9 @@ def reject_range(word: str, known: Collection[str], arguments: Arguments) -> Non
     if names == [word.strip()]:
         return
     example = next((name for name in names if name in members), None)
-    if example is None and not is_range(word):  # The name of a future member may have spaces.
+    if not is_range(word) and (
+        example is None or arguments.flag("force")
+    ):  # The name of a future member may have spaces.
         return
     advice = f"; run it for one member at a time, such as {example!r}" if example else ", and it matches no member"
     raise CommandFailed(Exit.NO_MATCH, f"{arguments.name} needs one name, but {word!r} is a range or list{advice}")

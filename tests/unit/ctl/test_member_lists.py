@@ -57,6 +57,7 @@ def test_a_command_for_one_member_recognizes_a_pasted_list(ctl, backend, command
 
 def test_the_name_of_a_future_or_reaped_member_may_have_spaces(ctl, backend):
     reject_range("new host", FAILED, parse(["silence"]))
+    reject_range("web1 new", FAILED, parse(["silence", "add", "--force"]))
     assert (ctl("forget", "old web1")[0], backend.commands) == (0, [Forget("old web1")])
 
 
