@@ -35,7 +35,10 @@ def test_a_serf_agent_that_gossipd_helps_to_probe_a_hanging_member_stays_healthy
         hanging.signal(signal.SIGSTOP)
         wait_until(lambda failed=failed: prober.log_text().count(FAILED_PROBE) > failed, "s1 has probed s2")
         scores.append(health_score(prober))
+        # A suspect is listed as alive. Unless s2 has refuted, this suspicion could expire before the next probe.
+        wait_until(lambda: any(helper.states()["s2"] != "alive" for helper in helpers), "s2 is suspected")
         hanging.signal(signal.SIGCONT)
+        wait_until(lambda: all(helper.states()["s2"] == "alive" for helper in helpers), "s2 has refuted")
     assert scores.count(0) >= PROBES - 1, scores
 
 
