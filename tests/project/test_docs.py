@@ -18,6 +18,7 @@ from tests.support.paths import ROOT
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "tests/bench/README.md"]
 NOT_GUIDES = {"architecture", "compatibility", "from-serf", "json", "performance", "python-client", "style"}
 GUIDE_WORDS_MAX = 1200
+ALL_GUIDES_WORDS_MAX = 15_500
 FIRST_SCREEN_LINES = 30
 
 
@@ -79,6 +80,7 @@ def test_guides_are_short():
     guides = [page for page in ROOT.glob("docs/*.md") if page.stem not in NOT_GUIDES]
     lengths = {page.name: len(re.findall(r"\S*\w\S*", page.read_text())) for page in guides}
     assert guides and {name: words for name, words in lengths.items() if words > GUIDE_WORDS_MAX} == {}
+    assert sum(lengths.values()) < ALL_GUIDES_WORDS_MAX
 
 
 @pytest.mark.parametrize(
