@@ -17,7 +17,6 @@ from gossipd.ctl.commands.status.document import status_json
 from gossipd.ctl.commands.status.nagios import Level, Thresholds
 from gossipd.ctl.commands.status.screen import Room, status_text
 from gossipd.ctl.connection import TIMEOUT_S, connect, explicit_address, is_local_daemon, is_socket_removed
-from gossipd.ctl.service_failure import service_failure
 from gossipd.ctl.text.output import CommandFailed, Exit, json_text, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.terminal import terminal_size
@@ -158,6 +157,8 @@ def _local_failure(unknown: HealthUnknown, arguments: Arguments) -> CommandFaile
         return None
     if isinstance(unknown.error, Unreachable) and is_socket_removed(unknown.error.address):
         return None
+    from gossipd.ctl.service_failure import service_failure  # It is slow to import, and monitoring runs this often.
+
     if failure := service_failure():
         return failure
     return CommandFailed(Exit.UNREACHABLE, "gossipd is not running") if unknown.is_daemon_absent else None
