@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
 
 from gossipd.config.handlers import Handler
@@ -36,6 +37,7 @@ class Launcher:
     outlives_daemon = False
     """This is True if started scripts keep running after the daemon has exited."""
 
+    @abstractmethod
     async def start(
         self,
         handler: Handler,
@@ -52,11 +54,10 @@ class Launcher:
         A handler with `signers` runs only if the signature in `claim` allows it. Otherwise, this method or the returned
         function raises Refused. A control request starts no script.
         """
-        raise NotImplementedError
 
+    @abstractmethod
     async def read_output(self, request: PieceRequest) -> Piece | None:
         """Return a piece of a running command's output, or None if the handler service is too old for that."""
-        raise NotImplementedError
 
     def validate(self, handler: Handler) -> None:
         """Raise HandlerError if this launcher cannot run the handler, for example because its user is unknown.
