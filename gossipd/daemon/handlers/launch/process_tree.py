@@ -1,18 +1,22 @@
 """Finds the processes of a script in /proc, and among them those that a package transaction needs.
 
 dpkg dies of SIGTERM at once, after which apt refuses to work until an administrator has repaired the packages. A
-transaction is recognized by its lock files, so that a download or a listing does not count as one.
+transaction is recognized by the write locks that it holds, so that a download, a listing or the wait for another
+transaction does not count as one.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import stat
 from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass
 
 _SIGNAL_FORWARDERS = (b"runuser", b"su", b"sudo", b"timeout")  # These pass SIGTERM on to their command.
+_LOCK_FILES = ("/.rpm.lock", "/lock", "/lock-frontend")
+_WRITE_LOCK = re.compile(rb"^lock:.* WRITE ", re.MULTILINE)  # proc_pid_fdinfo(5) lists held locks of every kind.
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,12 +71,19 @@ def pipes_out_of(spared: set[int], processes: list[Process]) -> list[str]:
 
 
 def _is_changing_packages(process: Process) -> bool:
-    paths = set(_open_files(process.pid).values())
+    files = _open_files(process.pid)
+    paths = {path for descriptor, path in files.items() if path.endswith(_LOCK_FILES) and _holds_write_lock(descriptor)}
     names = set(map(os.path.basename, paths))
     if ".rpm.lock" in names or (process.name == b"dpkg" and "lock" in names):
         return True
     # apt holds both of dpkg's locks while it downloads, and only this one from its first call of dpkg to its last.
     return any(path.endswith("/lock-frontend") and path.removesuffix("-frontend") not in paths for path in paths)
+
+
+def _holds_write_lock(descriptor_path: str) -> bool:
+    with suppress(OSError), open(descriptor_path.replace("/fd/", "/fdinfo/"), "rb") as file:
+        return bool(_WRITE_LOCK.search(file.read()))
+    return False
 
 
 def _open_files(pid: int) -> dict[str, str]:

@@ -127,7 +127,7 @@ async def test_the_job_of_another_script_survives_a_cancel(job):
 @in_real_time
 async def test_a_package_transaction_finishes_but_the_script_does_not_go_on(job, short_waits, tmp_path, manager):
     for name, lock in {"apt": "lock-frontend", "rpm": ".rpm.lock", "dpkg": "lock"}.items():
-        (tmp_path / name).write_text(f"#!/bin/sh\nexec 3>{lock}; (exec sh job 3>&-)\n")
+        (tmp_path / name).write_text(f"#!/bin/sh\nexec 3>{lock}; flock 3; (exec sh job 3>&-)\n")
     (tmp_path / "dpkg").chmod(0o755)
     async with command(f"echo $$ >shell; {manager}; : >next", job.has_started) as cancel:
         status, output = await cancel()
@@ -137,16 +137,17 @@ async def test_a_package_transaction_finishes_but_the_script_does_not_go_on(job,
     assert (tmp_path / "done").exists() and not (tmp_path / "next").exists()
 
 
+@pytest.mark.parametrize("locking", ["exec 3>lock-frontend 4>lock; flock 3; flock 4", "exec 3>.rpm.lock"])
 @in_real_time
-async def test_a_download_is_no_transaction(job):
-    async with command("exec sh job 3>lock-frontend 4>lock", job.has_started) as cancel:
+async def test_a_download_or_a_query_is_no_transaction(job, short_waits, locking):
+    async with command(f"{locking}; exec sh job", job.has_started) as cancel:
         assert await cancel() == (0, "cancelled\n") and not (job.directory / "done").exists()
 
 
 @pytest.mark.parametrize("cause", ["second cancel", "limit"])
 @in_real_time
 async def test_a_transaction_that_hangs_is_killed_with_advice(job, short_waits, monkeypatch, cause):
-    async with command("exec sh job 3>lock-frontend", job.has_started) as cancel:
+    async with command("exec 3>lock-frontend; flock 3; exec sh job", job.has_started) as cancel:
         if cause == "limit":
             monkeypatch.setattr(termination, "TRANSACTION_GRACE_S", 0.0)
             monkeypatch.setattr(cancel_module, "TRANSACTION_WAIT_S", WAIT_S)
