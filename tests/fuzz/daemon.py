@@ -5,13 +5,14 @@ from __future__ import annotations
 import logging
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from random import Random
 from types import SimpleNamespace
 from typing import Any
 
 from gossipd.client.msgpack import pack
 from gossipd.core.addresses import Address
-from gossipd.core.commands import Join
+from gossipd.core.commands import CheckPaths, Join
 from gossipd.core.effects import OpenExchange
 from gossipd.core.events import Event
 from gossipd.core.failures import ExchangeFailure
@@ -20,7 +21,7 @@ from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.messages import Message
-from gossipd.daemon.engine import Done, Engine
+from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.launch.environment import event_variables, standard_input
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.member_events import log_member_event
@@ -28,6 +29,7 @@ from gossipd.daemon.log.output import LogRing
 from gossipd.daemon.rpc.backend import Backend
 from gossipd.daemon.rpc.session import Session
 from gossipd.errors import CommandError
+from tests.support.commands import called_back
 from tests.support.memory import MemoryNetwork
 from tests.support.subsystems import a_backend, a_session
 
@@ -58,6 +60,10 @@ def request(command: str, seq: int, body: Any = None) -> bytes:
 
 
 HANDSHAKE = request("handshake", 0, {"Version": 1, "View": "gossipd"})
+
+
+async def _wait_forever(*arguments: object) -> None:
+    await called_back(lambda done: None)
 
 
 class Daemon:
@@ -95,7 +101,20 @@ class Daemon:
         engine.add_listener(lambda event: self.client.on_event(event, self.now))
 
     def backend(self) -> Backend:
-        return replace(a_backend(self.engine), joiner=SimpleNamespace(join=self._join))
+        """Return a backend that works without trio. Commands that need a thread or the network never finish."""
+        engine = self.engine
+        engine.result_of = lambda command: called_back(partial(engine.submit, command))
+        engine.leave_for_good = partial(called_back, engine.leave)
+        backend = a_backend(engine)
+        backend.invitations.invite = backend.invitations.accept = _wait_forever
+        backend.alerts._snapshot = SimpleNamespace(save_and_verify=_wait_forever)
+        return replace(
+            backend,
+            joiner=SimpleNamespace(join=self._join),
+            test_paths=lambda names: engine.result_of(CheckPaths(names)),
+            read_output=_wait_forever,
+            save_snapshot=_wait_forever,
+        )
 
     def session(self, auth_key: str = "") -> Session:
         """Return a new RPC session, which requires `auth_key` unless that is ""."""
@@ -112,8 +131,8 @@ class Daemon:
         self._open.append(exchange)
         return len(self._open) < EXCHANGES_MAX
 
-    def _join(self, addresses: list[str], replay: bool, done: Done, own_client: bool, confirm: bool) -> None:
-        self.engine.submit(Join([PEERS[0]], replay), done)
+    async def _join(self, addresses: list[str], replay: bool, own_client: bool, confirm: bool) -> object:
+        return await self.engine.result_of(Join([PEERS[0]], replay))
 
     @staticmethod
     def _handle(event: Event) -> None:

@@ -7,7 +7,9 @@ run. Cheap requests do not draw on the bucket.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import types
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any
 
 import trio
 
@@ -39,6 +41,23 @@ class Budget:
     def has_room(self) -> bool:
         """True if the next request may be handled now. Otherwise its connection must call `wait_for_room`."""
         return self._slice_used_s < SLICE_S and self._tokens_s > 0
+
+    @types.coroutine
+    def charge_for(self, work: Coroutine[Any, Any, None]) -> Generator[Any, Any, None]:
+        """Await `work`, and charge the time for which it runs, but not the time for which it waits.
+
+        This relays the messages between `work` and trio, which delivers even a cancellation with `send`.
+        """
+        message = None
+        while True:
+            self.refill()
+            try:
+                message = work.send(message)
+            except StopIteration:
+                return
+            finally:
+                self.charge()
+            message = yield message
 
     async def wait_for_room(self) -> None:
         """Wait until the bucket holds enough for a time slice, and start a new slice.

@@ -10,11 +10,11 @@ from dataclasses import replace
 import trio
 
 from gossipd.core.commands import CheckPaths, PathResult, PathTest
-from gossipd.daemon.engine import Done, Engine
+from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.exchange import os_error_text
 from gossipd.daemon.net.sockets import Connect
 from gossipd.daemon.services.catalog import services_of
-from gossipd.daemon.tasks import Tasks, open_tasks
+from gossipd.daemon.tasks import open_tasks
 from gossipd.model.services.tags import Announcement, ServiceState
 
 CONNECT_TIMEOUT_S = 2.0
@@ -24,24 +24,18 @@ CONNECTIONS_MAX = 256  # While this many connections are being opened, further p
 class PortTests:
     """Opens a TCP connection to each service that a member announces as up, and sends nothing."""
 
-    def __init__(self, engine: Engine, connect: Connect, tasks: Tasks) -> None:
+    def __init__(self, engine: Engine, connect: Connect) -> None:
         self._engine = engine
         self._connect = connect
-        self._tasks = tasks
         self._connections = 0
 
-    def test_paths(self, names: tuple[str, ...], done: Done) -> None:
+    async def test_paths(self, names: tuple[str, ...]) -> list[PathResult]:
         """Carry out `CheckPaths`, and then try the ports of the named members. Raises CommandError."""
+        results = await self._engine.result_of(CheckPaths(names))
+        assert isinstance(results, list)
+        return await self._add_ports(names, results) if names else results
 
-        def on_paths(results: object, error: str) -> None:
-            if names and isinstance(results, list):
-                self._tasks.start(self._add_ports, names, results, done)
-            else:
-                done(results, error)
-
-        self._engine.submit(CheckPaths(names), on_paths)
-
-    async def _add_ports(self, names: tuple[str, ...], results: list[PathResult], done: Done) -> None:
+    async def _add_ports(self, names: tuple[str, ...], results: list[PathResult]) -> list[PathResult]:
         added: dict[str, list[PathTest]] = {result.name: [] for result in results}
 
         async def add(result: PathResult, service: Announcement) -> None:
@@ -54,7 +48,7 @@ class PortTests:
                     tasks.start(add, result, service)
         for tests in added.values():
             tests.sort(key=lambda test: test.test)
-        done([replace(result, tests=(*result.tests, *added[result.name])) for result in results], "")
+        return [replace(result, tests=(*result.tests, *added[result.name])) for result in results]
 
     async def _test_port(self, host: str, service: Announcement) -> PathTest:
         test = f"service {service.service}"

@@ -25,7 +25,7 @@ from gossipd.core.commands import AdoptKey, SetTags
 from gossipd.core.serf.tags import require_room
 from gossipd.daemon.access import Permissions
 from gossipd.daemon.discovery.supervisor import DiscoverySupervisor
-from gossipd.daemon.engine import Done, Engine
+from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.seeds import Seeds
 from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher
 from gossipd.daemon.health.faults import Fault
@@ -114,26 +114,27 @@ class Reloader:
         self._reading = threading.Lock()
         self._failed = trio.Event()  # This is set while a failed reload is a fault.
 
-    def start_reload(self, done: Done | None = None) -> None:
-        """Reload in the background and log the result. `done` receives the `Changes` or the error."""
-        self._tasks.start(self._reload_and_log, done)
+    def start_reload(self) -> None:
+        """Reload in the background and log the result."""
 
-    async def _reload_and_log(self, done: Done | None) -> None:
-        changes = None
-        error = "internal error"
-        with self._engine.guard:
-            try:
-                changes = await self.reload()
-                error = ""
-                log.info("settings reloaded, %s", changes)
-                for warning in changes.warnings:
-                    log.warning("%s", warning)
-            except (GossipdError, OSError) as failure:
-                error = str(failure)
-                for line in error.splitlines():  # There is one line for each invalid setting.
-                    log.error("settings not reloaded: %s", line)
-        if done:
-            done(changes, error)
+        async def run() -> None:
+            with suppress(CommandError):
+                await self.reload_and_log()
+
+        self._tasks.start(run)
+
+    async def reload_and_log(self) -> Changes:
+        """Reload, log the result and return what changed. Raises CommandError."""
+        try:
+            changes = await self.reload()
+        except (GossipdError, OSError) as failure:
+            for line in str(failure).splitlines():  # There is one line for each invalid setting.
+                log.error("settings not reloaded: %s", line)
+            raise CommandError(str(failure)) from None
+        log.info("settings reloaded, %s", changes)
+        for warning in changes.warnings:
+            log.warning("%s", warning)
+        return changes
 
     async def reload(self) -> Changes:
         """Reload the settings and return what changed.

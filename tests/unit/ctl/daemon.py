@@ -12,7 +12,7 @@ from typing import Any
 from gossipd.core.commands import AnnounceRollingRun, Command, EndRollingRun, SetTags
 from gossipd.core.events import Event
 from gossipd.core.serf.tags import require_room
-from gossipd.daemon.engine import Done, OnPartialResult
+from gossipd.daemon.engine import OnPartialResult, OnResult
 from gossipd.daemon.rpc.session import Session
 from gossipd.model.services.tags import published_tags
 from tests.support.subsystems import a_session
@@ -28,7 +28,7 @@ class EngineWithoutOtherRuns:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._backend, name)
 
-    def submit(self, command: Command, done: Done, *part: OnPartialResult | None) -> None:
+    def submit(self, command: Command, done: OnResult, *part: OnPartialResult | None) -> None:
         if isinstance(command, AnnounceRollingRun | EndRollingRun):
             done([], "")
         else:
@@ -97,7 +97,7 @@ def keep_tags(backend: FakeBackend, tags: dict[str, str]) -> dict[str, str]:
         backend.tags = published_tags(stored, {})
         backend.member_list[0] = a_member(backend.name, 11, tags=backend.tags)
 
-    def apply_and_submit(command: Command, done: Done, part: OnPartialResult | None = None) -> None:
+    def apply_and_submit(command: Command, done: OnResult, part: OnPartialResult | None = None) -> None:
         if isinstance(command, SetTags) and not backend.refuse:
             changed = {key: value for key, value in stored.items() if key not in command.deleted} | command.tags
             require_room(changed, {}, protocol=5)

@@ -25,6 +25,7 @@ from gossipd.daemon.gossip.transport import run_transport
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.tasks import Tasks
+from tests.support.commands import outcome_of
 from tests.support.fakenode import a_swim_config
 from tests.support.memory import MemoryNetwork
 from tests.support.subsystems import a_backend
@@ -73,6 +74,9 @@ class Daemon:
                 for subsystem in (run_prober, run_gossiper):
                     await nursery.start(subsystem, self.engine, partial(self.network.connect, source=self.address))
                 nursery.start_soon(self.backend.seeds.run)
+
+    def start_join(self, host: str) -> None:
+        self.backend.tasks.start(lambda: outcome_of(self.joiner.join([host], False)))
 
     def kill(self) -> None:
         self.scope.cancel()

@@ -113,7 +113,7 @@ async def test_a_member_of_two_clusters_does_not_introduce_them_to_each_other():
         await trio.sleep(10)
         both = start(5, "", 1)
         await trio.sleep(5)
-        both.joiner.join(["127.0.0.3"], False, lambda result, error: None)
+        both.start_join("127.0.0.3")
         await trio.sleep(5)
         bakery.append(start(6, "bakery", 5))
         await trio.sleep(300)

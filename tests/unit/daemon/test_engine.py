@@ -231,7 +231,7 @@ def test_no_join_or_exchange_starts_after_the_shutdown():
     engine._dialers["sync"] = lambda exchange: asked.append(exchange) or True
     engine.life.stop()
     with pytest.raises(CommandError, match="Serf can't Join after Leave or Shutdown"):
-        Joiner(engine, None, 7946, accepts_own_address=True).join(["bea"], False, lambda result, error: None)
+        trio.run(Joiner(engine, 7946, accepts_own_address=True).join, ["bea"], False)
     does(engine, exchange(7))
     assert asked == [] and [id for id, _, _ in engine.node.exchanges] == [7]
 

@@ -21,8 +21,8 @@ from gossipd.daemon.handlers.dispatch.dispatcher import Executor
 from gossipd.daemon.log.notices import INTERNAL_ERROR_INTERVAL_S
 from gossipd.daemon.log.output import text_of
 from gossipd.daemon.rpc.session import COMMANDS, Session
-from gossipd.daemon.tasks import Tasks
 from gossipd.errors import CommandError
+from tests.support.commands import outcome_of
 from tests.support.virtual import in_real_time, in_virtual_time, until
 from tests.unit.daemon.discovery.test_mdns import a_config, call, discovered
 from tests.unit.daemon.discovery.test_mdns import running as discovering
@@ -131,7 +131,7 @@ async def test_the_cluster_recovers_from_an_exception_anywhere_in_one_daemon(sit
         before = machine.__dict__.get(name)
         setattr(machine, name, broken)
         others[0].engine.submit(SendEvent("lost, perhaps", b""), lambda result, error: None)
-        others[0].joiner.join(["127.0.0.1"], False, lambda result, error: None)
+        others[0].start_join("127.0.0.1")
         gone.kill()
         await trio.sleep(BROKEN_S)
         if before is None:
@@ -158,11 +158,9 @@ async def test_a_join_whose_reply_cannot_be_merged_reports_one_failure(monkeypat
         outcomes: list[tuple[object, str]] = []
         with monkeypatch.context() as patch:
             patch.setattr(push_pull, "usable_versions", broken)
-            daemons[1].joiner.join(["127.0.0.1"], False, lambda result, error: outcomes.append((result, error)))
-            await trio.sleep(5)
+            outcomes.append(await outcome_of(daemons[1].joiner.join(["127.0.0.1"], False)))
         assert [result for result, _ in outcomes] == [0] and "internal error" in outcomes[0][1]
-        daemons[1].joiner.join(["127.0.0.1"], False, lambda result, error: outcomes.append((result, error)))
-        await trio.sleep(5)
+        outcomes.append(await outcome_of(daemons[1].joiner.join(["127.0.0.1"], False)))
         assert outcomes[1:] == [(1, "")]
 
 
@@ -249,11 +247,8 @@ async def test_a_handler_whose_result_raises_goes_on_with_the_next_event(tmp_pat
 async def test_a_lookup_that_raises_counts_as_a_failed_lookup(monkeypatch):
     monkeypatch.setattr("gossipd.daemon.net.resolver.parse_address", broken)
     engine, outcomes = an_engine(), []
-    async with trio.open_nursery() as nursery:
-        joiner = join.Joiner(engine, Tasks(nursery, engine.guard), 7946, accepts_own_address=True)
-        joiner.join(["bea", "cleo"], False, lambda result, error: outcomes.append((result, error)))
-        await trio.sleep(1)
-        nursery.cancel_scope.cancel()
+    joiner = join.Joiner(engine, 7946, accepts_own_address=True)
+    outcomes.append(await outcome_of(joiner.join(["bea", "cleo"], False)))
     assert [(result, error.count("internal error")) for result, error in outcomes] == [(0, 2)]
     assert engine.counters == {"internal error": 2}
 

@@ -35,6 +35,7 @@ from gossipd.daemon.invitations import (
 from gossipd.daemon.state.snapshot import SnapshotWriter
 from gossipd.daemon.system.boot import suspended_s
 from gossipd.errors import CommandError
+from tests.support.commands import outcome_of
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.daemon.gossip.test_join import Names
@@ -64,14 +65,11 @@ class Machine(Daemon):
     def commands(self) -> InvitationCommands:
         return self.backend.invitations
 
-    async def ask(self, start: Callable[..., None], *arguments: Any) -> Any:
+    async def ask(self, command: Callable[..., Any], *arguments: Any) -> Any:
         """Run a command, and return its result or its error."""
-        results: list[Any] = []
-        start(*arguments, lambda result, error: results.append(error or result))
         with trio.fail_after(60):
-            while not results:
-                await trio.sleep(0.01)
-        return results[0]
+            result, error = await outcome_of(command(*arguments))
+        return error or result
 
     async def invite(self, uses: int = 1, ttl_s: int = 600, address: str = "") -> Any:
         return await self.ask(self.commands.invite, uses, ttl_s, address)
@@ -245,7 +243,7 @@ async def test_a_member_of_another_cluster_stays_there():
     async with machines() as start:
         one, two, three = start(1), start(2, keys=(OLD,)), start(3, keys=(OLD,))
         await trio.sleep(1)
-        three.joiner.join(["127.0.0.2"], False, lambda result, error: None)
+        three.start_join("127.0.0.2")
         await trio.sleep(2)
         line = (await one.invite())["Line"]
         assert await three.accept(line) == "n3 is a member of another cluster, with n2. First run: gossipctl leave"
@@ -270,7 +268,7 @@ async def test_a_node_that_lost_its_cluster_can_accept_and_forgets_old_members_u
     async with machines() as start:
         lost, gone, one = start(2, keys=(OLD,)), start(3, keys=(OLD,)), start(1, keys=(OLD if same else NEW,))
         await trio.sleep(1)
-        lost.joiner.join(["127.0.0.3"], False, lambda result, error: None)
+        lost.start_join("127.0.0.3")
         await trio.sleep(2)
         gone.kill()
         await trio.sleep(30)
@@ -419,7 +417,7 @@ async def test_only_the_first_machine_of_a_cluster_generates_a_key():
     async with machines() as start:
         one, two, seeded, forgetful = start(1), start(2), start(3), start(4)
         await trio.sleep(1)
-        two.joiner.join(["127.0.0.1"], False, lambda result, error: None)
+        two.start_join("127.0.0.1")
         seeded.backend.seeds.replace(JoinSection(seeds=("127.0.0.9",)))
         forgetful.engine.node.keeps_keys = False
         await trio.sleep(2)

@@ -15,9 +15,9 @@ from tests.unit.daemon.rpc.fakes import a_member
 def test_the_addresses_are_passed_on_and_the_join_is_confirmed(ctl, daemon, options, replay):
     joins = []
 
-    def join(addresses, replay, done, own_client, confirm):
+    async def join(addresses, replay, own_client, confirm):
         joins.append((addresses, replay, confirm))
-        done(2, "")
+        return 2
 
     daemon.backend.join = join
     assert (ctl("join", *options, "a", "b")[0], joins) == (0, [(["a", "b"], replay, True)])

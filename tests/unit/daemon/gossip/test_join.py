@@ -22,8 +22,8 @@ from gossipd.daemon.gossip.join import (
 )
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.net.resolver import ADDRESSES_OF_NAME_MAX, LOOKUP_TIMEOUT_S
-from gossipd.daemon.tasks import Tasks
 from gossipd.errors import CommandError
+from tests.support.commands import outcome_of
 from tests.support.fakenode import FakeNode, refusing
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import in_virtual_time
@@ -72,7 +72,8 @@ class Joins:
         self.engine = Engine(  # type: ignore[arg-type]
             self.node, MemoryNetwork().port(("127.0.0.1", PORT)), Lifecycle(), trio.current_time, lambda: 0.0
         )
-        self.joiner = Joiner(self.engine, Tasks(nursery, self.engine.guard), PORT, accepts_own_address=True)
+        self.joiner = Joiner(self.engine, PORT, accepts_own_address=True)
+        self._nursery = nursery
         self.outcomes: list[tuple[object, str]] = []
 
     def _join(self, command: Any, id: int) -> list[Any]:
@@ -80,7 +81,10 @@ class Joins:
         return [Reply(id, self.contacted, "" if self.contacted else self.error, self.failures)]
 
     def join(self, *texts: str, replay: bool = False, own_client: bool = False) -> None:
-        self.joiner.join(list(texts), replay, lambda result, error: self.outcomes.append((result, error)), own_client)
+        async def run() -> None:
+            self.outcomes.append(await outcome_of(self.joiner.join(list(texts), replay, own_client)))
+
+        self._nursery.start_soon(run)
 
 
 @asynccontextmanager
@@ -225,10 +229,11 @@ async def test_concurrent_joins_are_limited():
         joins.join("192.0.2.1")
         await trio.sleep(1)
         joins.join("slow")  # The join that has ended has made room for only one.
+        await trio.sleep(0.01)
         with pytest.raises(CommandError, match="too many joins"):
-            joins.join("slow")
+            await joins.joiner.join(["slow"], False)
         await trio.sleep(LOOKUP_TIMEOUT_S + 0.1)
-        joins.join("192.0.2.1")
+        assert await joins.joiner.join(["192.0.2.1"], False) == 1
 
 
 @in_virtual_time

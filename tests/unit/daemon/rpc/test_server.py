@@ -38,6 +38,7 @@ from gossipd.daemon.rpc.server import (
     RpcServer,
     run_rpc,
 )
+from gossipd.daemon.tasks import Tasks
 from tests.support.fakenode import FakeNode
 from tests.support.memory import MemoryNetwork
 from tests.support.subsystems import a_backend
@@ -146,7 +147,8 @@ async def a_daemon(
     port = MemoryNetwork(refuses=False).port(("127.0.0.1", 7946))
     engine = Engine(FakeNode(), port, Lifecycle(), trio.current_time, lambda: 0.0)  # type: ignore[arg-type]
     async with trio.open_nursery() as nursery:
-        server = await nursery.start(run_rpc, a_backend(engine), [listener, *more], NoLog())
+        backend = a_backend(engine, tasks=Tasks(nursery, engine.guard))
+        server = await nursery.start(run_rpc, backend, [listener, *more], NoLog())
         yield Daemon(engine, server, listener)
         nursery.cancel_scope.cancel()
     listener.close()

@@ -151,9 +151,10 @@ class RecordedBackend(FakeBackend):
         coord = body["Coord"]
         return Coordinate(**{key.lower(): value for key, value in coord.items()}) if body["Ok"] else None
 
-    def join(self, addresses: list[str], replay: bool, done: Any, own_client: bool, confirm: bool) -> None:
+    async def join(self, *arguments: Any) -> int:
         error, body = self._outcomes["join"].pop(0)
-        done(body["Num"], error)
+        self.join_outcome = body["Num"], error
+        return await super().join(*arguments)
 
     def submit(self, command: Any, done: Any, part: Any = None) -> None:
         name = KEY_COMMANDS[command.action] if isinstance(command, ChangeKeys) else COMMAND_NAMES[type(command)]

@@ -31,8 +31,8 @@ async def test_each_service_that_is_up_gets_a_connection(names, limit, passed, m
         await other.engine.run_command(
             SetTags({"service:a": "1", "service:b": "2", "service:c": "3", "service:d": "1:drained"})
         )
-        one.connect, results = connect, []
+        one.connect = connect
         await trio.sleep(1)
-        one.backend.test_paths(names, lambda paths, error: results.extend(paths))
-        await trio.sleep(5)
+        with trio.fail_after(5):
+            results = await one.backend.test_paths(names)
         assert [test.passed for test in results[0].tests if test.test.startswith("service ")] == passed

@@ -29,6 +29,7 @@ from gossipd.daemon.settings.warnings import read_settings
 from gossipd.daemon.state.store import StateStore
 from gossipd.daemon.tasks import open_tasks
 from gossipd.errors import ConfigError
+from tests.support.commands import outcome_of
 from tests.support.subsystems import a_backend
 from tests.support.virtual import call_without_thread, in_real_time, in_virtual_time, until
 from tests.unit.daemon.test_engine import an_engine
@@ -131,10 +132,14 @@ async def test_while_files_hang_no_second_thread_waits_for_them():
 @in_real_time
 async def test_reloads_run_one_at_a_time_and_their_queue_is_limited():
     errors = []
+
+    async def reload_once():
+        errors.append((await outcome_of(files.reloader.reload_and_log()))[1])
+
     async with open_tasks(Guard()) as tasks:
         files = Files(tasks)
         for _ in range(WAITING_MAX + 3):
-            files.reloader.start_reload(lambda result, error: errors.append(error))
+            tasks.start(reload_once)
         await until(lambda: len(errors) == 2 and files.reads)
         assert errors == [f"more than {WAITING_MAX} reloads are waiting"] * 2 and files.reads == 1
         files.there.set()
@@ -144,11 +149,10 @@ async def test_reloads_run_one_at_a_time_and_their_queue_is_limited():
 @in_real_time
 async def test_a_bug_while_reading_ends_only_that_reload():
     engine = an_engine()
-    errors = []
-    async with open_tasks(Guard()) as tasks:
+    async with open_tasks(engine.guard) as tasks:
         reloader, _ = a_reloader(lambda: Config().value("no", "such"), tasks, engine)
-        reloader.start_reload(lambda result, error: errors.append(error))
-    assert errors == ["internal error"] and engine.counters == {"internal error": 1}
+        reloader.start_reload()
+    assert engine.counters == {"internal error": 1}
 
 
 def test_settings_are_compared_by_their_effective_values(tmp_path):
@@ -202,7 +206,7 @@ async def test_handlers_that_the_service_does_not_confirm_are_a_warning_and_the_
     monkeypatch.setattr("gossipd.daemon.settings.reload.in_thread", call_without_thread)
     replies = []
     async with open_tasks(Guard()) as tasks:
-        a_reloader(Config, tasks, confirm=confirm)[0].start_reload(lambda *reply: replies.append(reply))
+        replies.append(await outcome_of(a_reloader(Config, tasks, confirm=confirm)[0].reload_and_log()))
     assert replies == [(Changes([], [], ["no reply"]), "")]
     assert [record.message for record in caplog.records if record.levelname != "INFO"] == ["no reply"]
 
@@ -315,7 +319,7 @@ async def test_an_error_of_the_system_fails_the_reload_with_its_own_text(monkeyp
     replies = []
     async with open_tasks(Guard()) as tasks:
         reloader, _ = a_reloader(Config, tasks)
-        reloader.start_reload(lambda *reply: replies.append(reply))
+        replies.append(await outcome_of(reloader.reload_and_log()))
     with trio.move_on_after(2 * RECHECK_S):
         await reloader.watch_failed_reloads()
     assert replies == [(None, "no thread")]
