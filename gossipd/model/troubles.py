@@ -6,7 +6,7 @@ core/diagnosis/ finds the troubles of the cluster, and the daemon adds its own.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, replace
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -46,7 +46,7 @@ class Traits(NamedTuple):
     is_shared: bool = True
     """The other members show this fault too. Versions that do not know a cause would not take it for harmless."""
     has_private_advice: bool = False
-    """The advice of this fault may quote a script, its output or its error, and so must stay on this machine."""
+    """The advice of this fault may quote a script, its output or its error, so only administrators may see it."""
     common_reason: str = ""
     """A reason that is true of all members with this cause, whose own reasons differ in details such as an address.
     "{service}" stands for the name of their service. Without one, only troubles with equal reasons are alike."""
@@ -180,14 +180,22 @@ class Trouble:
     advice_member: str = ""  # The one member whose name or address the advice uses, if it does not fit all of them.
     services: tuple[str, ...] = ()  # The affected services. Only a summary of many troubles has more than one.
     is_planned: bool = False  # The trouble is an outage that only drains and leaves have caused.
-    # This is set if the reason or the advice may have a secret. Whatever leaves the machine then has this reason
-    # instead, and `details_advice` as its advice.
+    # This is set if the reason or the advice may have a secret. Only this machine's administrators then see them,
+    # and everyone else gets the trouble `without_secrets`.
     public_reason: str = ""
 
     @property
     def advice(self) -> str:
         """The advice as one sentence."""
         return advice_text(self.advice_parts)
+
+    def without_secrets(self, advice: Advice, advice_member: str = "") -> Trouble:
+        """Return the trouble with its `public_reason`, if it has one, and with `advice` on how to get the details."""
+        if not self.public_reason:
+            return self
+        return replace(
+            self, reason=self.public_reason, plural_reason="", advice_parts=advice, advice_member=advice_member
+        )
 
 
 def details_advice(node: str) -> Advice:

@@ -241,7 +241,4 @@ def _public_form(trouble: Trouble, node: str) -> Trouble:
     """Return a trouble as it may leave the machine `node`: with the names of its members, and without secrets."""
     if not trouble.members:
         trouble = replace(trouble, members=(node,))
-    if not trouble.public_reason:
-        return trouble
-    advice = details_advice(node)
-    return replace(trouble, reason=trouble.public_reason, plural_reason="", advice_parts=advice, advice_member=node)
+    return trouble.without_secrets(details_advice(node), node)

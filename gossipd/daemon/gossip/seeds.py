@@ -8,6 +8,7 @@ between attempts to join a known address is set in the core.
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import partial
@@ -104,22 +105,28 @@ class Seeds:
                 await self._engine.life.end_requested.wait()
                 tasks.cancel_scope.cancel()
 
-    def report(self) -> dict[str, str]:
+    def report(self, with_secrets: bool = False) -> dict[str, str]:
         """Return a description of each seed's state, by seed."""
-        return {text: self._describe(seed) for text, seed in self._seeds.items()}
+        return {name: description for name, _, description in self._rows(with_secrets)}
 
-    def pending(self) -> dict[str, str]:
+    def pending(self, with_secrets: bool = False) -> dict[str, str]:
         """Return "joining" or "failing" for each seed that remains to be joined."""
         words = {SeedState.JOINING: "joining", SeedState.FAILING: "failing"}
-        return {text: words[state] for text, seed in self._seeds.items() if (state := self._state(seed)) in words}
+        return {name: words[state] for name, state, _ in self._rows(with_secrets) if state in words}
 
     def other_nodes(self) -> list[str]:
-        """Return "SEED (state)" for each seed that is not known to be this node itself."""
-        return [
-            f"{text} ({self._describe(seed)})"
-            for text, seed in self._seeds.items()
-            if self._state(seed) is not SeedState.THIS_NODE
-        ]
+        """Return "SEED (state)", without secrets, for each seed that is not known to be this node itself."""
+        rows = self._rows(with_secrets=False)
+        return [f"{name} ({description})" for name, state, description in rows if state is not SeedState.THIS_NODE]
+
+    def _rows(self, with_secrets: bool) -> Iterator[tuple[str, SeedState, str]]:
+        """Yield each seed's name, state and description. A command is a secret, as is its error, which may quote it."""
+        for number, (text, seed) in enumerate(self._seeds.items(), 1):
+            state = self._state(seed)
+            if with_secrets or split_seed(text)[0] != "exec":
+                yield text, state, self._describe(seed)
+            else:
+                yield f"exec:(seed {number})", state, "failing" if state is SeedState.FAILING else self._describe(seed)
 
     def failing(self) -> list[str]:
         """Return "SEED (error)" for each seed that cannot be resolved or joined."""

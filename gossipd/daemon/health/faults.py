@@ -46,8 +46,8 @@ _SHORTAGES = {
 class Fault:
     """One thing that does not work.
 
-    Other members receive `reason`, so it must not contain scripts, their output or secrets. Every user with the read
-    permission can see `advice`, and alerts have it too, unless the cause `has_private_advice`.
+    Other members receive `reason`, so it must not contain scripts, their output or secrets. The same holds for
+    `advice`, which alerts and all local users get, unless the cause `has_private_advice`.
     """
 
     cause: TroubleCause

@@ -230,7 +230,10 @@ class Health:
             await trio.sleep(POLL_INTERVAL_S)
 
     def status_line(self) -> str:
-        """Return a one-line summary of the cluster, its troubles, and what this node is waiting for."""
+        """Return a one-line summary of the cluster, its troubles, and what this node is waiting for.
+
+        systemd shows it to every local user, so it quotes neither scripts nor their output.
+        """
         if self._address.waiting_for:
             return f"waiting for {self._address.waiting_for}"
         node = self._engine.node
@@ -257,7 +260,7 @@ class Health:
         skipped = [TroubleCause.STARTING]
         if self._seeds.other_nodes():
             skipped.append(TroubleCause.SEEDS)
-        troubles = [trouble for trouble in self.troubles() if trouble.cause not in skipped]
+        troubles = [trouble.without_secrets(()) for trouble in self.troubles() if trouble.cause not in skipped]
         parts = [
             f"{first_few(trouble.members) or THIS_MACHINE}: {trouble.reason}" for trouble in troubles[:TROUBLES_SHOWN]
         ]

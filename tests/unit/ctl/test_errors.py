@@ -58,7 +58,7 @@ def test_a_permission_error_names_no_group_if_the_directory_cannot_be_examined(c
 
 
 def test_an_invalid_reply_is_one_error_line_without_a_traceback(ctl, daemon):
-    daemon.backend.stats = lambda: {"agent": 7}
+    daemon.backend.stats = lambda with_secrets: {"agent": 7}
     assert ctl("info") == (1, "", "gossipctl: internal error: AttributeError: 'int' object has no attribute 'items'\n")
     assert json.loads(ctl("info", "-o", "json")[2])["exit_status"] == 1
 

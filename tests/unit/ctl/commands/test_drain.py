@@ -76,7 +76,7 @@ def test_screen_of_the_consequences_of_a_drain(transcript, backend, tags, monkey
     backend.numbers.clear()
     text = transcript("drain", columns=80)
     backend.member_list.pop()
-    monkeypatch.setattr(backend, "stats", lambda: {"agent": {"name": "alpha"}, "tags": backend.tags})
+    monkeypatch.setattr(backend, "stats", lambda with_secrets: {"agent": {"name": "alpha"}, "tags": backend.tags})
     assert_screen("drain/consequences-80", text + transcript("drain web", columns=80))
 
 

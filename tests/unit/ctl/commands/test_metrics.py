@@ -14,7 +14,7 @@ from tests.unit.daemon.rpc.fakes import a_member
 def test_screen_with_every_metric(ctl, daemon):
     serf = {"health_score": "5", "intent_queue": "6", "event_queue": "7", "query_queue": "8"}
     own = {"flaps": "9", "decrypt failed": "10", "internal error": "11"}
-    daemon.backend.stats = lambda: {"serf": serf, "gossipd": own, "handler_failures": {"1 members": "12"}}
+    daemon.backend.stats = lambda with_secrets: {"serf": serf, "gossipd": own, "handler_failures": {"1 members": "12"}}
     daemon.backend.member_list.append(a_member("web2", 12, "failed", tags={"service:web": "80"}))
     overloaded = trouble_record("overload", ["alpha"])
     daemon.backend.troubles = [overloaded, trouble_record("crash", ["web2"]), overloaded, *outages(2)]
@@ -40,7 +40,7 @@ def test_metrics_reads_a_request_only_for_http_and_only_up_to_its_end(ctl, monke
 
 def test_each_handler_has_a_counter_of_its_failures(ctl, daemon):
     failures = {"1 members": "0", '2 user:a "b"\\\n': "7"}
-    daemon.backend.stats = lambda: {"serf": {}, "gossipd": {}, "handler_failures": failures}
+    daemon.backend.stats = lambda with_secrets: {"serf": {}, "gossipd": {}, "handler_failures": failures}
     assert ctl("metrics")[1].splitlines()[-2:] == [
         'gossipd_handler_failures_total{handler="1",events="members"} 0',
         r'gossipd_handler_failures_total{handler="2",events="user:a \"b\"\\\\x0a"} 7',

@@ -125,7 +125,7 @@ def test_a_node_with_an_uncertain_list_does_not_deny_a_service(ctl, shop, key):
 
 
 def test_a_serf_agent_whose_members_have_all_failed_does_not_deny_a_service(ctl, shop):
-    shop.stats = lambda: {"agent": {"name": "alpha"}}
+    shop.stats = lambda with_secrets: {"agent": {"name": "alpha"}}
     assert ctl("services", "mail")[0] == 3
     del shop.member_list[1]
     assert ctl("services", "mail")[0] == 1

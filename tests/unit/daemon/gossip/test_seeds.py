@@ -53,7 +53,7 @@ def whole(made: list[Daemon]) -> bool:
 
 
 def troubles(daemon: Daemon) -> list[dict[str, Any]]:
-    return daemon.backend.health_body()["Troubles"]
+    return daemon.backend.health_body(with_secrets=True)["Troubles"]
 
 
 def causes(daemon: Daemon) -> list[str]:

@@ -33,7 +33,7 @@ def a_quiet_backend() -> Backend:
         "alerts": Fake(silences=list),
         "settings": Fake(config=Config()),
         "health": Fake(status_line=lambda: "3 members"),
-        "seeds": Fake(report=dict, pending=dict),
+        "seeds": Fake(report=lambda with_secrets: {}, pending=lambda with_secrets: {}),
         "handler_failures": dict,
         "unsaved_tags_reason": str,
         "address": Fake(waiting_for="", origin="set by network.bind"),
@@ -55,7 +55,7 @@ def test_each_condition_of_the_daemon_appears_in_the_statistics():
     vars(backend.engine.node).update(name_conflict="lost", keeps_tags=True, isolated_since=2.0, is_adding_members=True)
     backend.address.waiting_for = "eth0"
     backend.readiness.not_ready_reason = lambda: "a join"
-    backend.seeds.report = lambda: {"db": "joined"}
+    backend.seeds.report = lambda with_secrets: {"db": "joined"}
     stats = backend.stats()
     assert (stats["seeds"], stats["handler_failures"]) == ({"db": "joined"}, {"1 user": "2"})
     without_address = {key: value for key, value in QUIET.items() if not key.startswith("advertise")}
@@ -100,7 +100,7 @@ def test_the_statistics_have_serfs_sections_for_the_runtime_and_the_handlers():
     backend = a_quiet_backend()
     backend.settings.config = Config(handlers=tuple(parse_handler_spec("user:deploy=x.sh")))
     backend.engine.node.isolated_since = 0.0
-    stats = backend.stats()
+    stats = backend.stats(with_secrets=True)
     assert stats["runtime"] == {
         "os": "linux",
         "arch": platform.machine(),

@@ -162,7 +162,7 @@ def test_a_request_is_charged_for_its_own_time_and_not_for_the_pause_before_it()
     clock.now += 10 * BURST_S
     assert client.ask(*STOP * 2) == [OK] * 2
 
-    def slow_stats() -> dict:
+    def slow_stats(with_secrets) -> dict:
         clock.now += SLICE_S
         return {}
 

@@ -143,7 +143,7 @@ class RecordedBackend(FakeBackend):
         )
         self.running: list[tuple[list[dict[str, Any]], Any, Any]] = []  # records to come, part, done
 
-    def stats(self) -> dict[str, dict[str, str]]:
+    def stats(self, with_secrets) -> dict[str, dict[str, str]]:
         return self._stats
 
     def coordinate(self, name: str) -> Any:

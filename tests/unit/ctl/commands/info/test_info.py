@@ -69,12 +69,12 @@ def row(label, stats, own=OWN):
     ids=lambda value: value if isinstance(value, str) else "",
 )
 def test_screen_of_a_daemon(transcript, daemon, name, stats, columns):
-    daemon.backend.stats = lambda: stats
+    daemon.backend.stats = lambda with_secrets: stats
     assert_screen(f"info/{name}", transcript("info", columns=columns))
 
 
 def test_json_has_all_statistics_even_on_a_terminal(ctl, daemon, terminal):
-    daemon.backend.stats = lambda: GOSSIPD
+    daemon.backend.stats = lambda with_secrets: GOSSIPD
     terminal(80, 24)
     code, out, _ = ctl("info", "--json")
     assert (code, json.loads(out)) == (0, GOSSIPD)

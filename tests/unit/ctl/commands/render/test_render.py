@@ -215,7 +215,7 @@ def test_the_list_is_fetched_until_its_length_is_steady_but_at_most_three_times(
     render, daemon, monkeypatch, counts, fetches
 ):
     lengths = iter(counts)
-    daemon.backend.stats = lambda: {"serf": {"members": next(lengths)}}
+    daemon.backend.stats = lambda with_secrets: {"serf": {"members": next(lengths)}}
     calls = []
     monkeypatch.setattr("gossipd.client.blocking.Client.members", lambda client, **filters: calls.append(filters) or [])
     assert (render(NAMES)[0], len(calls)) == (0, fetches)
