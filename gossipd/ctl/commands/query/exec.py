@@ -39,23 +39,25 @@ def run(arguments: Arguments) -> int:
         )
     if is_script_misread(to_text(script)):
         arguments.warn(f"the script {REDIRECTION_WARNING}, or use bash")
-    stray = None if arguments.words == ["-"] or arguments.text("input") else _validate_standard_input(arguments, script)
+    is_input_settled = arguments.words == ["-"] or arguments.text("input") or _guard_standard_input(arguments, script)
     status = SignedOrRollingQuery(options, EXEC_QUERY, payload, typed_payload=script).run()
-    if stray is StrayInput.NONE and has_piped_data():
+    if not is_input_settled and has_piped_data():
         arguments.warn(f"the command did not get the data that has since arrived on standard input; {INPUT_ADVICE}")
     return status
 
 
-def _validate_standard_input(arguments: Arguments, script: bytes) -> StrayInput:
-    """Raise UsageError if the script would miss data on standard input, warn of other data, and return the finding."""
+def _guard_standard_input(arguments: Arguments, script: bytes) -> bool:
+    """Raise UsageError if the script would miss its standard input. If it only might, warn and return True."""
     stray = find_stray_input()
-    if stray is not StrayInput.NONE or is_input_pending():
-        use = find_input_use(to_text(script))
-        if use is InputUse.STORES or (use is InputUse.UNKNOWN and stray is StrayInput.CERTAIN):
-            raise UsageError(f"exec: unlike with ssh, the command would not get standard input; {INPUT_ADVICE}")
-    if stray is not StrayInput.NONE:
-        arguments.warn(f"unlike with ssh, the command does not get standard input; {INPUT_ADVICE}")
-    return stray
+    if stray is StrayInput.NONE and not is_input_pending():
+        return False
+    use = find_input_use(to_text(script))
+    if use is InputUse.STORES or (stray is StrayInput.CERTAIN and use is not InputUse.IGNORES):
+        raise UsageError(f"exec: unlike with ssh, the command would not get standard input; {INPUT_ADVICE}")
+    if stray is StrayInput.NONE and use is not InputUse.MAY_STORE:
+        return False
+    arguments.warn(f"unlike with ssh, the command does not get standard input; {INPUT_ADVICE}")
+    return True
 
 
 def _read_input(arguments: Arguments) -> bytes | None:

@@ -1,12 +1,14 @@
 """Judges from the text of a script what it would do with its standard input.
 
 The script is divided into simple commands, and those that get their input from a pipe or a redirection are set aside.
-The others are looked up by name. This recognizes only plain cases, and everything else is UNKNOWN.
+The others are looked up by name. No program's options are known here, so a word after an option may be its value or an
+operand. Where that decides whether the input is stored, the result is MAY_STORE, which causes a warning.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from enum import IntEnum
 from itertools import pairwise
 
@@ -16,27 +18,27 @@ from gossipd.model.shell_tokens import NESTING_MAX, substitutions, tokens, unquo
 # These programs read no input unless an argument names it.
 _IGNORING = """: [ cd chmod chown cp date df du echo exit false for free hostname id journalctl kill ln ls mkdir mv
     pkill printf ps pwd reboot rm service set sleep systemctl test touch true uname uptime whoami""".split()
-# These programs turn their input into output, unless they are given a file. Each has its options that take a value.
-_FILTERS = {
-    **dict.fromkeys("cat dd envsubst uniq gzip gunzip zcat bzip2 xz zstd jq tr".split(), ""),
-    "awk": "Ffv",
-    "base64": "w",
-    "cut": "bcdf",
-    "grep": "ABCefm",
-    "head": "cn",
-    "iconv": "ft",
-    "sed": "ef",
-    "sort": "kt",
-    "tail": "cn",
-}
-# With these arguments, they may need neither input nor a file.
-_NO_FILTER = r"awk .*BEGIN|jq .*-\w*n|grep .*-\w*[rR]|.* --version"
 _STORING = ("tee", "sponge")
+# The plain forms of commands that write their input to a file, and of those that turn it into output. Each pattern is
+# for the arguments, with a space before each, and with commas in place of their own spaces.
+_WRITERS = {
+    **dict.fromkeys(_STORING, r".* (?!-|/dev/null|/dev/std).+"),
+    **dict.fromkeys(("cp", "crontab", "install"), r".* (-|/dev/stdin|\S*/fd/0)( .*)?"),
+    "dd": r"(?!.* if=(?!/dev/stdin)).* of=.*",
+}
+# Short options, of which each may have a small number or a separator as its value.
+_NO_FILE = r"(?> -\w [\d,:;+-]{1,3}(?!\S)| -\w\S*| -| /dev/stdin)*"
+_FILTERS = {
+    **dict.fromkeys("base64 bzip2 cat cut dd gunzip gzip head iconv sort tail tee uniq xz zcat zstd".split(), _NO_FILE),
+    **dict.fromkeys(("awk", "grep", "jq"), r" (?!-|.*BEGIN)\S+"),  # only an expression
+    "sed": r"( -\w)* (?!-)\S+",
+    **dict.fromkeys(("envsubst", "tr"), r"(?! --).*"),  # they take no files
+}
+# These programs run another command. Those of the first kind have an operand before it.
+_WRAPPERS_WITH_OPERAND = ("chroot", "flock", "su", "timeout")
+_WRAPPERS = (*_WRAPPERS_WITH_OPERAND, *SHELLS, "doas", "env", "exec", "nice", "nohup", "stdbuf", "sudo", "time")
 _OWN_INPUT = r"/dev/stdin|/fd/0|<&0"
 _GROUP_ENDS = {"(": ")", "{": "}", "if": "fi", "case": "esac", "for": "done", "while": "done", "until": "done"}
-
-_PREFIXES = ("sudo", "doas", "env", "exec", "nice", "nohup", "time", "timeout", "stdbuf", "busybox")
-_OPTION_WITH_VALUE = r"-\w*[wE]|--(wait|timeout|conflict-exit-code|userspec|groups)"  # of flock and chroot
 
 
 class InputUse(IntEnum):
@@ -44,7 +46,8 @@ class InputUse(IntEnum):
 
     IGNORES = 0
     UNKNOWN = 1
-    STORES = 2
+    MAY_STORE = 2
+    STORES = 3
 
 
 class _Command:
@@ -112,66 +115,42 @@ def _split(script: str) -> list[_Command]:
 
 
 def _judge(command: _Command, depth: int) -> InputUse:
-    if any(re.search(r"\$\((cat|< */dev/stdin)\)", word) and not word.startswith("'") for word in command.words):
+    if any(re.fullmatch("cat|< */dev/stdin", text) for text in substitutions(" ".join(command.words))):
         return InputUse.STORES
     words = [unquote(word) for word in command.words]
-    path, *arguments = _without_prefixes(words) or [":"]
-    if _name(path) in ("flock", "chroot"):
-        path, *arguments = _command_after_path(arguments)
-    program = _name(path)
-    names_input = any(word == "-" or re.search(_OWN_INPUT, word) for word in arguments)
-    operands = [word for word in arguments if not word.startswith("-")]
-    if program in (*SHELLS, "su"):
-        scripts = [text for flag, text in pairwise(arguments) if re.fullmatch(r"-\w*c", flag)]
-        return find_input_use(scripts[0], depth + 1) if scripts else InputUse.UNKNOWN
-    if (program in _STORING and operands) or (program in ("cp", "install", "crontab") and names_input):
-        return InputUse.STORES
-    if program == "tar" and arguments and re.fullmatch(r"-?\w*x\w*", arguments[0]):
-        has_archive = "f" in arguments[0] or any(re.match(r"-\w*f|--file", word) for word in arguments)
-        return InputUse.UNKNOWN if has_archive and not names_input else InputUse.STORES
-    if program in _FILTERS:
-        if not names_input and _names_file(program, arguments):
-            return InputUse.UNKNOWN
-        needs_no_input = re.match(_NO_FILTER, " ".join([program, *arguments]))
-        is_kept = command.is_output_kept or any(word.startswith("of=") for word in arguments)
-        return InputUse.STORES if is_kept and not needs_no_input else InputUse.UNKNOWN
-    is_ignored = program in _IGNORING and not names_input and "--stdin" not in arguments
+    starts = list(_possible_programs(command.words))
+    for start in starts:
+        if start and words[start - 1].startswith("-") and re.search(r"[\s;&|<>]", words[start]):  # a wrapper's script
+            return find_input_use(words[start], depth + 1)
+        program = _name(words[start])
+        if program in _WRITERS or program in _FILTERS:
+            arguments = "".join(" " + re.sub(r"\s", ",", word) for word in words[start + 1 :])
+            if program in _WRITERS and re.fullmatch(_WRITERS[program], arguments):
+                return InputUse.STORES
+            if program in _FILTERS and command.is_output_kept:
+                return InputUse.STORES if re.fullmatch(_FILTERS[program], arguments) else InputUse.MAY_STORE
+            return InputUse.IGNORES if program in _IGNORING else InputUse.UNKNOWN
+    if not starts:  # A wrapper without a command may start a shell.
+        is_ignored = all(re.match(r"\w+=|(env|exec|time)$", word) for word in words)
+    else:
+        names_input = any(word == "-" or word.endswith("-stdin") for word in words[starts[0] :])
+        is_ignored = not names_input and any(_name(words[start]) in _IGNORING for start in starts)
     return InputUse.IGNORES if is_ignored else InputUse.UNKNOWN
 
 
-def _names_file(program: str, arguments: list[str]) -> bool:
-    """Return True if the arguments of one of the _FILTERS name a file for it to read."""
-    if program in ("dd", "tr", "envsubst"):
-        return any(word.startswith("if=") for word in arguments)
-    with_value = [f"-{letter}" for letter in _FILTERS[program]]
-    operands = [
-        word for before, word in pairwise(["", *arguments]) if not word.startswith("-") and before not in with_value
-    ]
-    if program in ("awk", "grep", "jq", "sed") and not any(re.match("--?[ef]|--regexp=", word) for word in arguments):
-        return len(operands) > 1  # the first one is an expression
-    return bool(operands)
-
-
-def _without_prefixes(words: list[str]) -> list[str]:
-    """Remove assignments and words such as `sudo -u app` or `timeout 5` from the start of a command."""
-    previous = ""
-    for index, word in enumerate(words):
-        is_prefix = _name(word) in _PREFIXES or re.match(r"\w+=|-|[\d.]+[smhd]?$", word) or previous in ("-u", "-g")
-        if not is_prefix:
-            return words[index:]
-        previous = word
-    return words[-1:] if previous.startswith("-") else []  # `sudo -s` starts a shell
-
-
-def _command_after_path(arguments: list[str]) -> list[str]:
-    """Return the command in the arguments of flock or chroot. If they name no program, it is a shell."""
-    for index, (before, word) in enumerate(pairwise(["", *arguments])):
-        if not word.startswith("-") and not re.fullmatch(_OPTION_WITH_VALUE, before):
-            rest = arguments[index + 1 :]
-            if rest and not rest[0].startswith("-"):
-                return _without_prefixes(rest) or [":"]
-            return ["sh", *rest]
-    return ["sh"]
+def _possible_programs(words: list[str]) -> Iterator[int]:
+    """Yield the index of each word that may be the program, behind assignments and wrappers such as `sudo -u app`."""
+    has_operand = False
+    for index, (before, word) in enumerate(pairwise(["", *words])):
+        if _name(word) in _WRAPPERS:
+            has_operand = _name(word) in _WRAPPERS_WITH_OPERAND
+        elif not re.match(r"\w+=|-", word):
+            if _name(before) not in _WRAPPERS_WITH_OPERAND:
+                yield index
+            if not before.startswith("-"):
+                if not has_operand:
+                    return
+                has_operand = False
 
 
 def _name(path: str) -> str:

@@ -331,7 +331,8 @@ def test_input_that_cannot_be_examined_gets_no_warning(ctl, cluster, monkeypatch
 
 @pytest.mark.parametrize("found", StrayInput)
 @pytest.mark.parametrize(
-    ("script", "refused"), [("uptime", []), ("psql", [StrayInput.CERTAIN]), ("cat >f", StrayInput)]
+    ("script", "refused"),
+    [("uptime", []), ("psql", [StrayInput.CERTAIN]), ("grep -v x >f", [StrayInput.CERTAIN]), ("cat >f", StrayInput)],
 )
 def test_stray_input_is_refused_or_pointed_out_once_and_left_unread(ctl, cluster, monkeypatch, found, script, refused):
     reader, writer = os.pipe()
@@ -343,6 +344,20 @@ def test_stray_input_is_refused_or_pointed_out_once_and_left_unread(ctl, cluster
         code, _, err = ctl("exec", "--", script)
         assert (err.count("add --input -"), stdin.read()) == (1, "new")
     assert (code, len(cluster.sent)) == ((2, 0) if found in refused else (0, 1))
+
+
+@pytest.mark.parametrize(
+    ("script", "code", "messages"), [("cut -d '-' -f 2 FILE >OUT", 0, 1), ("./deploy >log", 0, 0), ("cat >f", 2, 1)]
+)
+def test_an_empty_open_pipe_stops_only_a_command_that_plainly_stores_it(
+    ctl, cluster, monkeypatch, script, code, messages
+):
+    reader, writer = os.pipe()
+    monkeypatch.setattr("gossipd.ctl.commands.query.exec.find_stray_input", lambda: StrayInput.NONE)
+    with open(reader) as stdin, open(writer, "w"):
+        monkeypatch.setattr(sys, "stdin", stdin)
+        status, _, err = ctl("exec", "--", script)
+    assert (status, bool(cluster.sent), err.count("add --input -")) == (code, code == 0, messages)
 
 
 @pytest.mark.parametrize(

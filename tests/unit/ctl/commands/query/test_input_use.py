@@ -16,9 +16,17 @@ from gossipd.ctl.commands.query.input_use import NESTING_MAX, InputUse, find_inp
         *("tee f", "sudo -u app tee -a f >/dev/null", "cat | gzip | sudo tee f", "A=1 timeout 5 dd of=f bs=1M"),
         *("cd d && cat >f; reload", "false || cat >f", "(umask 77; cat >f)", "{ date; cat; } >f", "bash -ec 'cat >f'"),
         *("if true; then cat >f; fi", "#!/bin/sh\n# it's new\ncat >f", "cat >a <<E\nit's\nE\ncat >f"),
-        *("sed 's/a/b/' >f", "base64 -d >f", "head -n 5 >f", "install -m 644 /dev/stdin f", "crontab -", "tar xzC d"),
+        *(
+            "sed 's/a/b/' >f",
+            "base64 -d >f",
+            "head -n 5 >f",
+            "install -m 644 /dev/stdin f",
+            "crontab -",
+            "sed -n 1p >f",
+        ),
         *('echo "$(cat)" >f', 'echo "$(</dev/stdin)" >f', "cat </dev/stdin >f", "cat <&0 >f", "tr a b >f"),
-        *("sed -e s/a/b/ -e s/c/d/ >f", "cut -d , -f1 >f", "sort -k 2 >f", "iconv -t utf8 >f", "awk -F : 1 >f"),
+        *("cut -d , -f1 >f", "cut -d '-' -f 2 >f", "sort -k 2 >f", "head -n 999 >f", "awk '{ print $1 }' >f"),
+        *("su - app -c 'cat >f'", "sudo -u test tee f", "timeout -s INT 5 cat >f", "bash -o pipefail -c 'tee f'"),
         *("flock -w $T reboot tee f", "flock lock -c 'cat >f'", "sudo chroot /mnt tee f", "# or use <<END\ncat >f"),
         *("flock -n lock cat >f", "chroot --userspec app /srv/test tee f", "names=(); cat >f"),
     ],
@@ -33,6 +41,7 @@ def test_a_script_that_stores_its_input(script):
         *("uptime", "sudo systemctl restart tee", "echo 'cat >f' # ; tee f", "echo $(hostname) >>f"),
         *("date | tee f", "date |\n tee f", "cat <a >f", "cat >f <<<x", "cat >f <<-'E'\ntee f\n\tE", "exec <a; cat >f"),
         *("date | (cd d; cat >f)", "{ cat >f; } <a", "date | sh -c 'cat >f'"),
+        *("sudo -u app uptime", "sudo -n echo 'cat >f'", "flock -n lock date", "env", "cp a b", r'echo "\$(cat)"'),
     ],
 )
 def test_a_script_that_ignores_its_input(script):
@@ -43,14 +52,26 @@ def test_a_script_that_ignores_its_input(script):
     "script",
     [
         *("./deploy", "date; psql", "sh", "sudo -s", "cat", "cat >/dev/null", "cat | wc -c", "echo $(head -1) >f"),
-        *("grep 500 log >f", "grep -r x >f", "jq -n 1 >f", "dd if=a of=f", "tar cf - d >f", "tar -x -f a"),
+        *("tar xzC d", "tee /dev/null", "chroot /srv/test psql", "dd if=a of=f", "tar cf - d >f", "tar -x -f a"),
         *("exec > >(tee log); date", "#!/usr/bin/python3\ntee = 1", "while read x; do echo $x; done"),
         *("log() { tee f; }; date | log", "function log { cd d; tee f; }; date | log", "command -v tee sponge"),
-        *("cat a >f", "cat $1 >f", "sed -e s/a/b/ a >f", "grep --regexp=x a >f", "sort -k 2 a >f", "flock l a -c date"),
+        *("flock l a -c date", "sudo which cat >f", "sudo apt-get install jq >f", "systemctl edit --stdin a"),
     ],
 )
 def test_any_other_script_is_unknown(script):
     assert find_input_use(script) is InputUse.UNKNOWN
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        *("cut -d '-' -f 2 a", "sort -t - -k 2 a", "awk -F - '{ print $2 }' a", "grep -e - a", "grep -- - a", "cat $1"),
+        *("grep -r x", "jq -n 1", "jq --null-input 1", "sort --files0-from=a", "sed --help", "awk 'BEGIN { print 1 }'"),
+        *("cat 1", "sort -n 2026", "cat -- -a", "sed -e s/a/b/ a", "iconv -t utf8", "dd if=a"),
+    ],
+)
+def test_a_filter_whose_arguments_may_name_another_source_is_only_suspected(command):
+    assert find_input_use(f"{command} >f") is InputUse.MAY_STORE
 
 
 def test_nested_shells_are_examined_up_to_a_limit():
