@@ -4,23 +4,31 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import shutil
 import signal
 import subprocess
 import sys
+import time
+import tomllib
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 
+from gossipd.config.loader import load
+from gossipd.config.schema import TABLES
 from gossipd.ctl.main import main as gossipctl
 from gossipd.main import main as gossipd
 from tests.support.jsondocs import SCHEMAS
-from tests.support.processes import ROOT
+from tests.support.processes import ROOT, wait_until
 from tests.support.serf import replay
 
 EARLIER = ROOT / "tests/vectors/earlier"
 FIRST_KEY, SECOND_KEY = "AAECAwQFBgcICQoLDA0ODw==", "EBESExQVFhcYGRobHB0eHw=="
 AUTH_KEY = "secret"
+RECORDED_AT = 1798801098  # the Unix time at which state/0.2 was complete
 
 
 def exit_status(line: str) -> int:
@@ -42,8 +50,25 @@ def test_command_lines_are_accepted(monkeypatch, tmp_path, capfd):
     assert [f"{exit_status(line.partition(' ')[2])} {line.partition(' ')[2]}" for line in expected] == expected
 
 
-def test_settings_are_accepted(capfd):
-    assert exit_status(f"gossipd --check --config {EARLIER}/settings.toml") == 0, capfd.readouterr().err
+@pytest.mark.parametrize("name", ["settings.toml", "settings-0.2.toml"])
+def test_settings_are_accepted(capfd, name):
+    assert exit_status(f"gossipd --check --config {EARLIER}/{name}") == 0, capfd.readouterr().err
+
+
+def test_every_setting_of_0_2_keeps_its_value():
+    path = EARLIER / "settings-0.2.toml"
+    config = load([str(path)])
+    repeated = {"handler": config.handlers, "service": config.services}
+    for section, content in tomllib.loads(path.read_text()).items():
+        for index, table in enumerate(content if section in repeated else [content]):
+            for key, written in table.items():
+                setting = TABLES[section][key]
+                if section in repeated:
+                    value = getattr(repeated[section][index], setting.target or key)
+                    value = dict(value) if key == "meta" else value
+                else:
+                    value = config.value(section, key)
+                assert tomllib.loads(f"{key} = {setting.value_type.show(value)}") == {key: written}
 
 
 def test_json_documents_keep_their_keys_and_types():
@@ -125,3 +150,78 @@ def test_a_member_of_which_only_the_address_is_stored_can_be_forgotten(lab):
     agent = lab.gossipd("web1", settings={"snapshot": {"path": snapshot}})
     agent.start()
     assert [agent.ctl("forget", "off5")[0] for _ in range(2)] == [0, 3]
+
+
+def node_of_0_2(lab, monkeypatch, age_s=0):
+    """Start web1 on the state of 0.2, as if it had stopped `age_s` ago. Return it and the snapshot that it found."""
+    state = shutil.copytree(EARLIER / "state/0.2", lab.directory / "state")
+    state.chmod(0o700)
+    shift_s = int(time.time()) - age_s - RECORDED_AT
+    for path in state.iterdir():
+        path.write_bytes(
+            re.sub(rb"\b1798801\d{3}\b", lambda match: b"%d" % (int(match[0]) + shift_s), path.read_bytes())
+        )
+        path.chmod(0o600)
+    snapshot = replay((state / "snapshot").read_bytes())
+    agent = lab.gossipd("web1", key=FIRST_KEY, tags={"role": "web"})
+    agent.config.write_text((EARLIER / "state/0.2.toml").read_text() + f'[api]\nbind = "{agent.host}"\n')
+    with monkeypatch.context() as patch:
+        patch.setenv("STATE_DIRECTORY", str(state))
+        patch.setenv("OUTPUT", str(lab.directory))
+        agent.start()
+    return agent, snapshot
+
+
+def test_the_state_of_0_2_is_restored_and_stored_again(lab, monkeypatch):
+    agent, before = node_of_0_2(lab, monkeypatch)
+    with agent.client() as client:
+        members = {member.name: member for member in client.members(unlisted=True)}
+        assert members["web1"].tags == {"role": "web", "zone": "b", "note": "Zo\u00eb's"}
+        assert sorted(members) == ["db3", "off5", "old4", "web1", "web2"]
+        assert sorted(client.list_keys().keys) == [FIRST_KEY, SECOND_KEY]
+        assert [(one.id, one.member or one.service, one.reason) for one in client.silences()] == [
+            ("8c94aafa", "web2", "new disk"),
+            ("9496e1ce", "web", "Zo\u00eb's upgrade"),
+        ]
+    agent.signal(signal.SIGTERM)
+    agent.wait_for_exit()
+    after = replay((lab.directory / "state/snapshot").read_bytes())
+    for part in "cluster", "key_fingerprint", "failed", "left", "stopped", "stops", "tags":
+        assert getattr(after, part) == getattr(before, part)
+    assert (list(after.pruned), list(after.silences)) == (["gone6"], ["8c94aafa", "9496e1ce"])
+    assert [event.payload for event, _ in after.events.unsent] == [b"v2"]
+    assert not re.search(r"(?m)^\S+ (warning|error) .*(snapshot|state/)", agent.log_text())
+
+
+@pytest.mark.slow
+def test_the_state_of_0_2_opens_after_ten_years(lab, monkeypatch):
+    agent, _ = node_of_0_2(lab, monkeypatch, age_s=3650 * 86400)
+    with agent.client() as client:
+        assert (client.members()[0].tags["zone"], len(client.list_keys().keys), client.silences()) == ("b", 2, [])
+    assert not re.search(r"(?m)^\S+ (warning|error) .*(snapshot|state/)", agent.log_text())
+
+
+@pytest.mark.slow
+def test_the_waiting_event_the_open_alert_and_the_labels_of_0_2_take_effect(lab, monkeypatch):
+    events, alerts = lab.directory / "events", lab.directory / "alerts"
+    events.touch()
+    alerts.touch()
+    agent, _ = node_of_0_2(lab, monkeypatch)
+    settings = {"network": {"cluster": "shop"}, "join": {"replay": True}}
+    peer = lab.gossipd("db3", key=SECOND_KEY, settings=settings, options=["--event-handler", f"user=cat >>{events}"])
+    peer.start([agent.gossip])
+
+    def instances():
+        with closing(HTTPConnection(agent.host, 8500, timeout=30)) as connection:
+            connection.request("GET", "/v1/catalog/service/web")
+            response = connection.getresponse()
+            return response.status == 200 and json.load(response)
+
+    assert wait_until(events.read_text, "db3 receives the event") == "v2\n"
+    [instance] = wait_until(instances, "the API lists web2, which is not running")
+    assert (instance["ServiceTags"], instance["ServiceMeta"]) == (
+        ["canary", "traefik.enable=true"],
+        {"owner": "Zo\u00eb"},
+    )
+    alert = json.loads(wait_until(alerts.read_text, "the all-clear is sent"))
+    assert (alert["id"], alert["state"]) == ("2eb2288789d3513e", "over")
