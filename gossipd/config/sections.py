@@ -54,9 +54,9 @@ _NAME_RULE = f"a name of at most {NAME_LENGTH_MAX} lowercase letters, digits and
 _OTHER_UNIT_TYPES = "socket|target|timer|path|mount|automount|swap|device|slice|scope"
 
 
-def _setting(value_type: ValueType, default: Any, help_text: str) -> Any:
+def _setting(value_type: ValueType, default: Any, help_text: str, *, secret: bool = False) -> Any:
     """Declare a dataclass field that is a setting. Its `Setting` is stored in the field's metadata."""
-    return field(default=default, metadata={"setting": Setting(value_type, default, help_text)})
+    return field(default=default, metadata={"setting": Setting(value_type, default, help_text, secret=secret)})
 
 
 @dataclass(frozen=True, slots=True, repr=False, eq=False)
@@ -212,6 +212,7 @@ class ApiSection:
         "",
         "The token that clients must send. It is required unless bind is a loopback address. Without it, every local "
         "user can read the members, their tags and their services' labels.",
+        secret=True,
     )
     datacenter: str = _setting(
         Text("a name of lowercase letters, digits, dashes and underscores", pattern="[a-z0-9_-]+"),
@@ -245,6 +246,7 @@ class RpcSection:
         "",
         "The key that TCP clients must send. A client that has the key has all permissions. A key is required unless "
         "tcp is a loopback address.",
+        secret=True,
     )
     read: tuple[str, ...] = _setting(
         _USERS_AND_GROUPS,
@@ -278,6 +280,7 @@ class EncryptionSection:
         "/etc/credstore.encrypted/gossipd.sealed-key, which you create with systemd-creds encrypt "
         "--name=gossipd.sealed-key. If neither exists, the node uses the keys that it had before, or no encryption if "
         "it had none.",
+        secret=True,
     )
     keyring_file: str = _setting(
         Text("a path"),

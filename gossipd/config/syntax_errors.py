@@ -3,11 +3,17 @@
 The parsers report the cause of an error only as English text, and tomllib reports the position that way too. This
 module therefore has to match their wording. All of those patterns are in the `_PARSER_` constants below and nowhere
 else. If a new Python version rewords a message, the user sees the parser's own message instead of the advice.
+
+A broken file can have a secret anywhere, for example after a misspelled key or on a line of its own. A message
+therefore quotes only a line that begins with the name of a public setting or of a table, and mentions no secret one.
 """
 
 from __future__ import annotations
 
 import re
+import tomllib
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from json import JSONDecodeError
 from typing import NamedTuple
 
@@ -23,9 +29,7 @@ _PARSER_UNCLOSED_LITERAL_STRING = re.compile('^Expected "\'"')
 
 LINE_SHOWN_MAX = 80
 """The number of characters of the offending line that an error message quotes."""
-_TABLE_HEADER = re.compile(r"^[ \t]*\[+[ \t]*([\w.-]+)", re.MULTILINE)
-_MAY_BE_SECRET = re.compile("key|auth", re.IGNORECASE)
-"""An error message does not quote a line if that line or the one above it matches this pattern."""
+_LEADING_KEY = re.compile(r"""[\s{"']*(?:\w+\.)?(\w+)["']?[\s=:]""")
 _WRONG_QUOTES = "“”„‟‘’‚‛«»`´'"
 _UNQUOTED_WORD = re.compile(r"[^\s,;=\[\]{}\"'#]+")
 _BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
@@ -38,7 +42,9 @@ class _Advice(NamedTuple):
     example: str = ""  # the corrected value; it comes from the file, so it is left out if it may be a secret
 
 
-def toml_syntax_error(path: str, text: str, error: Exception) -> ConfigError:
+def toml_syntax_error(
+    path: str, text: str, error: Exception, tables: Mapping[str, Collection[str]], secret_keys: Collection[str]
+) -> ConfigError:
     """Convert the `error` that `tomllib.loads(text)` raised to a ConfigError. The lines of `text` must end in LF."""
     match = _PARSER_POSITION.search(str(error))
     if not match:
@@ -53,26 +59,49 @@ def toml_syntax_error(path: str, text: str, error: Exception) -> ConfigError:
         position = sum(len(line) + 1 for line in lines_above) + int(match["column"]) - 1
     else:
         position = len(text)
-    tables = _TABLE_HEADER.findall(text, 0, position)
-    return _error_at(path, text, position, parser_message, secret=tables[-1:] == ["encryption"])
+    return _error_at(path, text, position, parser_message, partial(_is_public_toml, tables, secret_keys))
 
 
-def json_syntax_error(path: str, text: str, error: Exception, secret: bool = False) -> ConfigError:
+def json_syntax_error(
+    path: str, text: str, error: Exception, keys: Collection[str] = (), secret_keys: Collection[str] = ()
+) -> ConfigError:
     """Convert the `error` that the json module raised for `text` to a ConfigError.
 
-    If `secret` is true, the message quotes nothing from the file.
+    `keys` are all those that the file may have. Without them, the message quotes nothing from the file.
     """
     if not text.strip():
         return ConfigError(f"{path}: is not valid JSON: the file is empty")
     if isinstance(error, JSONDecodeError):
-        return _error_at(path, text, error.pos, error.msg, secret)
+        return _error_at(path, text, error.pos, error.msg, lambda above, line: _is_public(line, keys, secret_keys))
     return ConfigError(f"{path}: is not valid JSON: {error}")
 
 
-def _error_at(path: str, text: str, position: int, parser_message: str, secret: bool) -> ConfigError:
+def _is_public_toml(tables: Mapping[str, Collection[str]], secret_keys: Collection[str], above: str, line: str) -> bool:
+    """Return True if a `line` of TOML, which follows the text `above`, may be quoted."""
+    try:
+        tomllib.loads(above)
+    except (ValueError, RecursionError):
+        return False  # The line continues a value, whatever it looks like.
+    if line.lstrip().startswith("["):
+        return line.strip("[] \t") in tables
+    return _is_public(line, [key for table in tables.values() for key in table], secret_keys)
+
+
+def _is_public(line: str, keys: Collection[str], secret_keys: Collection[str]) -> bool:
+    """Return True if `line` begins with a public key, and then has no word of a secret key and no escape for one."""
+    match = _LEADING_KEY.match(line)
+    if not match or match[1] not in keys or match[1] in secret_keys:
+        return False
+    words = ["\\u", "\\x", *(word for key in secret_keys for word in key.split("_"))]
+    return not any(word in line[match.end() :].lower() for word in words)
+
+
+def _error_at(
+    path: str, text: str, position: int, parser_message: str, may_quote: Callable[[str, str], bool]
+) -> ConfigError:
     """Build the error `FILE:LINE: QUOTED LINE: ADVICE` for the character offset `position` in `text`.
 
-    The line is not quoted if `secret` is true or if it may contain an encryption or RPC key.
+    The line is quoted only if `may_quote` returns True for the text above it and the line.
     """
     position = min(position, len(text.rstrip()))
     before = text[:position].rstrip()
@@ -80,8 +109,9 @@ def _error_at(path: str, text: str, position: int, parser_message: str, secret: 
         position = len(before) - 1  # Point at the trailing comma itself, as Python 3.13 and later do.
     advice = _advice_for(text, position, parser_message)
     line_number = text.count("\n", 0, position) + 1
-    line_above, line = ["", *text.split("\n")][line_number - 1 : line_number + 1]
-    if secret or _MAY_BE_SECRET.search(line_above + line):
+    line_start = text.rfind("\n", 0, position) + 1
+    line = text[line_start:].partition("\n")[0]
+    if not may_quote(text[:line_start], line):
         return ConfigError(f"{path}:{line_number}: {advice.text}")
     quoted_line = "".join(char if char.isprintable() else " " for char in line[:LINE_SHOWN_MAX]).strip()
     example = f", as in {advice.example}" if advice.example else ""

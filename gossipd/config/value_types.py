@@ -68,6 +68,7 @@ class Setting(NamedTuple):
     default: Any
     help: str  # full sentences, which appear in the manual page and in the example file
     target: str = ""  # "swim.FIELD" or "serf.FIELD" for the core, or a differently named field of Handler or Service
+    secret: bool = False  # if true, no message or report shows the value
 
     def default_text(self) -> str:
         """Return the default as TOML. If it depends on the profile, this is the default for lan."""

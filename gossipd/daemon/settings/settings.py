@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from gossipd.config.schema import SETTINGS, Config, is_secret
+from gossipd.config.schema import SETTINGS, Config
 
 SECRET = "(secret)"
 
@@ -57,7 +57,7 @@ class Settings:
                     rows.append(
                         {
                             "Name": name,
-                            "Value": SECRET if is_secret(key) and value else setting.value_type.show(value),
+                            "Value": SECRET if setting.secret and value else setting.value_type.show(value),
                             "Source": latest.origin(section, key),
                             "Waiting": name in needing_restart,
                             "Changed": self.describe_tag_overrides() if name == "node.tags" else "",

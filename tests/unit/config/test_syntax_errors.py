@@ -45,8 +45,6 @@ def error_for(path, text):
         ('name = "web1";', "unexpected ;"),
         ("name: web1", "Expected '=' after a key in a key/value pair"),
         ('name =\u00a0"web1"', "invisible character U+00A0: replace it with a space"),
-        ("```toml", "remove this line: it is a Markdown code fence, not a setting"),
-        ("<<<<<<< HEAD", "Invalid statement"),
         ('name = "web1', "missing closing quote"),
         ("name = 'web1", "missing closing quote"),
         ('seeds = ["a" "b"]', "missing comma"),
@@ -73,7 +71,7 @@ def test_an_unclosed_inline_table_is_reported_where_the_parser_stops(tmp_path):
     [
         ('{\nrole = "web"\n}', "web", "2: tags = {: { and } must be on the same line"),
         ('{ role = "web", }', "web", '2: tags = { role = "web", }: trailing comma'),
-        (r'{ role = "w\x65b" }', "web", r"""2: tags = { role = "w\x65b" }: Unescaped '\' in a string"""),
+        (r'{ role = "w\x65b" }', "web", r"""2: Unescaped '\' in a string"""),
         (r'{ role = "\e" }', "\x1b", r"""2: tags = { role = "\e" }: Unescaped '\' in a string"""),
     ],
 )
@@ -98,15 +96,15 @@ def test_a_time_without_seconds_is_no_duration_for_either_parser(tmp_path):
 @pytest.mark.parametrize(
     ("line", "cause"),
     [
-        ('"a": web1', 'strings must be quoted, as in "web1"'),
-        ('"a": 192.0.2.1', 'strings must be quoted, as in "192.0.2.1"'),
-        ('"a": True', "a boolean must be true or false"),
-        ("'a': 1", "strings need straight double quotes: use \" instead of '"),
-        ('"a": “x”', 'strings need straight double quotes: use " instead of “'),
-        ('"a": "x" "b": "y"', "missing comma"),
-        ('"a": "x', "missing closing quote"),
-        ('"a": ["x",]', "trailing comma"),
-        ('"a": 1 # why', "comments are not allowed here"),
+        ('"bind": web1', 'strings must be quoted, as in "web1"'),
+        ('"bind": 192.0.2.1', 'strings must be quoted, as in "192.0.2.1"'),
+        ('"bind": True', "a boolean must be true or false"),
+        ("'bind': 1", "strings need straight double quotes: use \" instead of '"),
+        ('"bind": “x”', 'strings need straight double quotes: use " instead of “'),
+        ('"bind": "x" "b": "y"', "missing comma"),
+        ('"bind": "x', "missing closing quote"),
+        ('"bind": ["x",]', "trailing comma"),
+        ('"bind": 1 # why', "comments are not allowed here"),
     ],
 )
 def test_in_serfs_json(tmp_path, line, cause):
@@ -116,7 +114,7 @@ def test_in_serfs_json(tmp_path, line, cause):
 
 def test_the_place_may_be_the_end_of_the_file(tmp_path):
     assert error_for(tmp_path / "x.toml", "[node]\nname =\n\n") == "2: name =: Invalid value"
-    assert error_for(tmp_path / "x.json", '{"a": 1,\n}\n') == '1: {"a": 1,: trailing comma'
+    assert error_for(tmp_path / "x.json", '{"bind": 1,\n}\n') == '1: {"bind": 1,: trailing comma'
 
 
 @pytest.mark.parametrize(
@@ -139,14 +137,28 @@ def test_a_line_with_a_key_is_not_shown(tmp_path, text):
 
 
 def test_a_line_is_shown_if_keys_are_only_in_other_tables(tmp_path):
-    text = "[encryption]\nkey = 'a'\n[node]\nname = 'b'\nrole = web\nkey = 'c'\n[encryption.x]"
-    assert error_for(tmp_path / "x", text) == '5: role = web: strings must be quoted, as in "web"'
+    text = "[encryption]\nkey = 'a'\n[node]\nname = 'b'\nbind = web\nkey = 'c'\n[encryption.x]"
+    assert error_for(tmp_path / "x", text) == '5: bind = web: strings must be quoted, as in "web"'
 
 
 def test_an_unclosed_quote_is_reported_on_its_own_line_after_closed_ones(tmp_path):
-    assert error_for(tmp_path / "x", "a = 'x'\n\nb = 'y\n\nc = 1\n") == "3: b = 'y: missing closing quote"
+    assert error_for(tmp_path / "x", "a = 'x'\n\nname = 'y\n\nc = 1\n") == "3: name = 'y: missing closing quote"
 
 
 def test_of_a_long_line_the_beginning_is_shown(tmp_path):
-    assert error_for(tmp_path / "x", "x = " + 9999 * " " + "a").partition(": strings")[0] == "1: x ="
-    assert len(error_for(tmp_path / "x", "x = ['" + 9999 * "x" + "' 'b']")) < LINE_SHOWN_MAX + 60
+    assert error_for(tmp_path / "x", "run = " + 9999 * " " + "a").partition(": strings")[0] == "1: run ="
+    assert len(error_for(tmp_path / "x", "run = ['" + 9999 * "x" + "' 'b']")) < LINE_SHOWN_MAX + 60
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("```toml", "remove this line: it is a Markdown code fence, not a setting"),
+        ("<<<<<<< HEAD", "Invalid statement"),
+        ("token = abc", "strings must be quoted"),
+        ("bind = abc", 'bind = abc: strings must be quoted, as in "abc"'),
+        ("[node", "[node: Expected ']' at the end of a table declaration"),
+    ],
+)
+def test_only_a_line_that_is_known_to_be_public_is_quoted(tmp_path, line, message):
+    assert error_for(tmp_path / "x", f"[api]\n{line}\n") == f"2: {message}"
