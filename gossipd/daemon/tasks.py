@@ -6,6 +6,7 @@ In a plain nursery, the exception of one task cancels all others. This is the on
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -65,6 +66,16 @@ async def open_tasks(guard: Guard) -> AsyncIterator[Tasks]:
     """Open a nursery. The block ends when all of its tasks have ended."""
     async with trio.open_nursery() as nursery:
         yield Tasks(nursery, guard)
+
+
+def start_detached(work: Callable[[], Awaitable[object]]) -> None:
+    """Start cleanup for which no nursery may wait. It is cancelled when the program ends."""
+
+    async def run() -> None:
+        with Guard(lambda error: logging.getLogger("gossipd").error("internal error", exc_info=error)):
+            await work()
+
+    trio.lowlevel.spawn_system_task(run, name=work)
 
 
 def _leaves(error: Exception) -> Iterator[Exception]:

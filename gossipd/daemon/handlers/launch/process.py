@@ -312,6 +312,9 @@ def _spawn(script: str, environment: Mapping[bytes, bytes], standard_fds: Sequen
     if not prefix and _PLAIN_PATH.fullmatch(script):
         # Debian's shell would otherwise stay as the parent, and report a death by signal as an exit status.
         script = f"exec {script}"
+    elif os.path.realpath("/bin/sh").endswith("/dash"):
+        # This runs in the subreaper, which cannot stand in for its parent in /proc. In bash, PPID is read-only.
+        script = f"PPID={os.getppid()}; {script}"
     argv = [*prefix, "/bin/sh", "-c", script]
     actions = [(os.POSIX_SPAWN_DUP2, source, target) for target, source in enumerate(standard_fds)]
     return os.posix_spawn(

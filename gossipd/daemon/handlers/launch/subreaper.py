@@ -6,7 +6,10 @@ no child left, which proves that everything has ended. If it is killed instead, 
 
 The subreaper is a fork of this process, because a new interpreter takes several times as long to start. It only makes
 system calls, so it needs no lock that another thread may have held. Through a pipe, it reports the script's process ID
-or a negated error number, and later the script's status.
+or a negated error number, and later the script's status. Each report also says whether it has children.
+
+A script takes its parent for the daemon, so the subreaper passes signals on (reaping.py). For that purpose, it lingers
+after the script until the last background job has ended.
 """
 
 from __future__ import annotations
@@ -20,9 +23,15 @@ from collections.abc import Callable
 from contextlib import suppress
 from struct import Struct
 
-_NAME = b"script-reaper"  # `pkill gossipd` and `pkill python` do not match this.
-_REPORT = Struct("i")
-_ALL_SIGNALS = signal.valid_signals()
+import trio
+
+from gossipd.daemon.handlers.launch.reaping import ALL_SIGNALS, NAME, SHRINK_SIGNAL, has_children, reap
+from gossipd.daemon.tasks import start_detached
+
+LINGERING_MAX = 32  # So many subreapers stay for background jobs, at about 4 MB each. A further one ends the oldest.
+
+_LINGERING: trio.lowlevel.RunVar[tuple[int, ...]] = trio.lowlevel.RunVar("lingering subreapers", ())
+_REPORT = Struct("i?")
 # These values are from linux/prctl.h.
 _PR_SET_PDEATHSIG = 1
 _PR_SET_NAME = 15
@@ -37,6 +46,7 @@ class Subreaper:
         """Call `spawn` in the new process, where all signals are blocked. It returns a process ID. Raises OSError."""
         self.status: int | None = None  # This is the script's exit status, or the negated number of its signal.
         self.has_exited = False
+        self._has_children = False
         self.descriptor, write_end = os.pipe2(os.O_CLOEXEC)
         try:
             self.pid = _fork(spawn, write_end)
@@ -68,19 +78,39 @@ class Subreaper:
                 os.killpg(self.script_pid, number)
 
     def close(self) -> None:
-        """End the subreaper. Its descendants keep running."""
+        """End the subreaper, or let it linger if the script has left jobs. Its descendants keep running."""
+        if self.status is not None and self._has_children and not self.has_exited:
+            start_detached(self._linger)
+        else:
+            self._end()
+
+    async def _linger(self) -> None:
+        _LINGERING.set((*_LINGERING.get(), self.pid))
+        try:
+            for pid in _LINGERING.get()[:-LINGERING_MAX]:
+                os.kill(pid, signal.SIGKILL)
+            os.kill(self.pid, SHRINK_SIGNAL)
+            await trio.lowlevel.wait_readable(self.descriptor)
+        finally:
+            _LINGERING.set(tuple(pid for pid in _LINGERING.get() if pid != self.pid))
+            self._end()
+
+    def _end(self) -> None:
         os.close(self.descriptor)
         os.kill(self.pid, signal.SIGKILL)
         os.waitpid(self.pid, 0)
 
     def _receive(self) -> int | None:
         report = os.read(self.descriptor, _REPORT.size)
-        return int(_REPORT.unpack(report)[0]) if report else None
+        if not report:
+            return None
+        value, self._has_children = _REPORT.unpack(report)
+        return int(value)
 
 
 def _fork(spawn: Callable[[], int], reports: int) -> int:
     """Start the subreaper, and return its process ID. It never runs this process's signal handlers."""
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS)
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, ALL_SIGNALS)
     try:
         if pid := os.fork():
             return pid
@@ -93,10 +123,11 @@ def _fork(spawn: Callable[[], int], reports: int) -> int:
 
 
 def _run(spawn: Callable[[], int], reports: int) -> None:
+    parent = os.getppid()
     gc.disable()  # A collection would copy the memory that is shared with the parent.
     _prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
     _prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
-    _prctl(_PR_SET_NAME, _NAME)
+    _prctl(_PR_SET_NAME, NAME)
     try:
         script = spawn()
     except OSError as error:
@@ -106,9 +137,12 @@ def _run(spawn: Callable[[], int], reports: int) -> None:
     # The parent waits for the first report, so none of its sockets and pipes stays open after it has closed them.
     os.closerange(0, reports)
     os.closerange(reports + 1, _descriptor_limit())
-    os.write(reports, _REPORT.pack(script))
-    with suppress(ChildProcessError):
-        _reap(script, reports)
+    os.set_inheritable(reports, True)
+    os.write(reports, _REPORT.pack(script, has_children()))
+    for child, status in reap(parent):
+        if child == script:
+            os.write(reports, _REPORT.pack(os.waitstatus_to_exitcode(status), has_children()))
+            script = -1  # Its ID may be reused.
 
 
 def _descriptor_limit() -> int:
@@ -117,18 +151,3 @@ def _descriptor_limit() -> int:
         return max(map(int, os.listdir("/proc/self/fd"))) + 1
     except OSError:
         return os.sysconf("SC_OPEN_MAX")
-
-
-def _reap(script: int, reports: int) -> None:
-    """Collect children, and raise ChildProcessError after the last one."""
-    while True:
-        received = signal.sigwaitinfo(_ALL_SIGNALS)
-        if received.si_signo != signal.SIGCHLD:
-            with suppress(OSError):
-                if os.getpgid(received.si_pid) == script:  # With `kill -HUP $PPID`, a script means the daemon.
-                    os.kill(os.getppid(), received.si_signo)
-            continue
-        while (child := os.waitpid(-1, os.WNOHANG))[0]:
-            if child[0] == script:
-                os.write(reports, _REPORT.pack(os.waitstatus_to_exitcode(child[1])))
-                script = -1  # Its ID may be reused.

@@ -372,15 +372,18 @@ async def end_unit(notifier: Notifier) -> None:
 
 
 async def cancel_on_signal(signals: AsyncIterator[int], scope: trio.CancelScope) -> None:
-    """Cancel `scope` when one of the signals arrives."""
-    async for _ in signals:
+    """Cancel `scope` when one of the signals arrives, except for SIGHUP, which a script may have meant for gossipd."""
+    async for number in signals:
+        if number == signal.SIGHUP:
+            log.warning("SIGHUP ignored; to reload the settings, run: gossipctl reload")
+            continue
         log.info("stopping; any running scripts will be killed")
         scope.cancel()
 
 
 async def serve(listener: socket.socket, paths: Sequence[str]) -> None:
     """Run the service until it ends by itself or receives SIGTERM or SIGINT."""
-    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
         async with open_tasks(GUARD) as tasks:
             tasks.start_loop(cancel_on_signal, signals, tasks.cancel_scope)
             await HandlerService(listener, paths).run()

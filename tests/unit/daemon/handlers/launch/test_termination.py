@@ -169,13 +169,14 @@ async def test_only_the_first_survivors_are_named(job, short_waits, monkeypatch)
 @in_real_time
 async def test_a_signal_for_the_scripts_parent_reaches_this_process():
     with trio.open_signal_receiver(signal.SIGUSR1) as signals, trio.fail_after(WAIT_S):
-        assert (await run("kill -USR1 $PPID")).succeeded
+        assert (await run("exec sh -c 'kill -USR1 $PPID'")).succeeded
         assert await anext(signals) == signal.SIGUSR1
 
 
 @in_real_time
 async def test_a_script_does_not_outlive_a_killed_subreaper(job):
-    child = ScriptProcess(f"{until_exists(job.directory / 'go')}; kill -KILL $PPID; exec sleep 500", ENVIRONMENT, b"")
+    script = f"{until_exists(job.directory / 'go')}; exec sh -c 'kill -KILL $PPID; exec sleep 500'"
+    child = ScriptProcess(script, ENVIRONMENT, b"")
     (job.directory / "go").touch()
     assert (await child.finish(WAIT_S, lambda: None)).status == -signal.SIGKILL
     await until(lambda: not alive(child.pid))

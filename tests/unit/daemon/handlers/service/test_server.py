@@ -19,6 +19,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+import trio.testing
 
 from gossipd.config.handlers import Handler
 from gossipd.core.commands import Command, Report, Respond
@@ -1075,3 +1076,15 @@ def test_the_program_serves_only_with_settings_and_a_listening_socket(
     assert service.main(paths) == status
     assert served == ([] if status else [(str(tmp_path / "sock"), paths)])
     assert ("systemctl start gossipd-handlers.socket" in capsys.readouterr().err) == bool(status)
+
+
+@in_real_time
+async def test_a_script_that_sends_sighup_to_its_parent_does_not_end_the_service(tmp_path, caplog):
+    with listener(tmp_path / "sock") as sock, trio.open_signal_receiver(signal.SIGHUP):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(service.serve, sock, [str(tmp_path / "config")])
+            await trio.testing.wait_all_tasks_blocked()
+            for count in (1, 2):
+                signal.raise_signal(signal.SIGHUP)
+                await until(lambda count=count: caplog.text.count("gossipctl reload") == count)
+            nursery.cancel_scope.cancel()
