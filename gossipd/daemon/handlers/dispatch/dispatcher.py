@@ -38,7 +38,8 @@ from gossipd.daemon.handlers.launch.results import (
     HELD_OUTPUT_BYTES_MAX,
     candidate_responses,
     decisive_result,
-    without_needless_refusals,
+    relevant_results,
+    source_of,
 )
 from gossipd.daemon.handlers.signatures.claim import signed_counterparts
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
@@ -326,8 +327,9 @@ class Dispatcher:
         cut_short = self._closing.is_set() and any(result.timed_out for result in results)
         if len(results) < len(runs) or cut_short:
             return  # This daemon is stopping, and does not know how the scripts end or would have ended.
-        scripts = [(run.handler.script, run.handler.user) for run in runs]
-        decisive = decisive_result(without_needless_refusals([*zip(scripts, results, strict=True)]))
+        sources = [source_of(run.handler, query.name, query.payload or b"") for run in runs]
+        results = relevant_results([*zip(sources, results, strict=True)])
+        decisive = decisive_result(results)
         if has_dropped_run and decisive.succeeded:
             decisive = not_run(_BACKLOG_FULL)
         other_outputs = []

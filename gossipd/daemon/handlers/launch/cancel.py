@@ -91,17 +91,17 @@ class Cancels:
         return any(run_id == cancelled and _may_cancel(other, handler) for cancelled, other in self._recent)
 
     async def carry_out(
-        self, run_id: str, runs: list[CancellableRun], handler: Handler, signer: bytes
+        self, run_id: str, runs: list[CancellableRun], handlers: list[Handler], signer: bytes
     ) -> ProcessResult:
-        """End a command for a signer of `handler`. If it was not running, the result is a success without output."""
+        """End a command for a signer of `handlers`. If it was not running, the result is a success without output."""
         started_at = trio.current_time()
-        self._recent.append((run_id, handler))
+        self._recent.extend((run_id, handler) for handler in handlers)
         running = [run for run in runs if run.is_running()]
-        allowed = [run for run in running if _may_cancel(handler, run.handler)]
+        allowed = [run for run in running if any(_may_cancel(handler, run.handler) for handler in handlers)]
         for run in allowed:
             run.cancel(signer)
         failures = [failure for run in allowed if (failure := await run.wait_for_end())]
-        if running and not allowed:
+        if len(allowed) < len(running):
             failures.append("not cancelled: the command runs in a handler that has other signers")
         lines = ["cancelled"] if allowed and not failures else [*failures]
         if any(run.process.termination.has_killed_transaction for run in allowed):

@@ -96,7 +96,8 @@ class LocalLauncher(Launcher):
         admitted = await verifier.admit(handler, variables, stdin, claim)
         query_name = to_text(admitted.get(b"SERF_QUERY_NAME", b""))
         if run_id := run_to_cancel(query_name, stdin):
-            return lambda timeout_s, on_near_timeout: self._commands.cancel(run_id, handler, admitted[SIGNER_VARIABLE])
+            handlers = [handler, *await verifier.other_exec_handlers(handler, claim)]
+            return lambda timeout_s, on_near_timeout: self._commands.cancel(run_id, handlers, admitted[SIGNER_VARIABLE])
         if is_list_request(query_name, stdin):
             return lambda timeout_s, on_near_timeout: self._commands.describe()
         spawn = partial(self._spawn, handler, admitted, stdin, token)

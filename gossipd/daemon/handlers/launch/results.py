@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from enum import Enum, auto
 from functools import partial
 
 import trio
 
-from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult, not_run
+from gossipd.config.handlers import Handler
+from gossipd.core.event_filters import QUERY
+from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, ProcessResult, not_run
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import Refused
+from gossipd.model.exec_payload import is_control_request
+from gossipd.model.handlers import EXEC_QUERY
 
 KEPT_QUERIES_MAX = 256  # The service keeps the results of this many queries, and then drops the oldest.
 # Finished scripts whose results cannot be reported yet keep this much output in all. Beyond that, 8 KiB of each remain.
 HELD_OUTPUT_BYTES_MAX = 32 << 20
 POLL_INTERVAL_S = 0.1  # `KeptResults.wait` checks this often whether all scripts of a query have finished.
+
+_PARTIAL_NOTE = b"another handler for this query has succeeded on this member"
 
 
 def result_for_error(error: HandlerError) -> ProcessResult:
@@ -44,18 +51,61 @@ def decisive_result(results: Sequence[ProcessResult]) -> ProcessResult:
     return min(results, key=lambda result: (result.succeeded, not result.output))
 
 
-def without_needless_refusals(results: Sequence[tuple[Hashable, ProcessResult]]) -> list[ProcessResult]:
-    """Return the results, except refusals of a script that has run. Each comes with its script and user.
+class Role(Enum):
+    """What a handler's result says about a query."""
 
-    Two handlers may differ only in their signers. A signature starts their script once, and one of them refuses it.
+    OBSERVER = auto()  # The handler takes queries of any name, and needs no signature.
+    PART = auto()  # It does a part of the work, so its success does not make up for another handler's refusal.
+    WHOLE = auto()  # It runs a signed command. Other handlers for that are alternatives, as for other users.
+    NONE = auto()  # It has no signers, and so cannot list or cancel commands.
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The handler that a result comes from."""
+
+    role: Role = Role.PART
+    signed_script: str = ""  # This is empty if the handler has no signers.
+
+
+def source_of(handler: Handler, query_name: str, payload: bytes) -> Source:
+    is_named = (QUERY, query_name) in handler.filters
+    if is_control_request(query_name, payload):
+        role = Role.WHOLE if handler.signers else Role.NONE
+    elif handler.signers:
+        role = Role.WHOLE if is_named and query_name == EXEC_QUERY else Role.PART
+    else:
+        role = Role.PART if is_named else Role.OBSERVER
+    return Source(role, handler.script if handler.signers else "")
+
+
+def relevant_results(runs: Sequence[tuple[Source, ProcessResult]]) -> list[ProcessResult]:
+    """Return the results that the sender may get.
+
+    A refusal does not count if another handler has accepted the signature for the same work. The remaining refusals
+    are merged, because the signer may have meant any of their handlers. A failure says if it is not the only outcome.
     """
-    accepted = {script for script, result in results if not result.refused}
-    return [result for script, result in results if not (result.refused and script in accepted)]
+    if not any(source.signed_script for source, _ in runs):
+        return [result for _, result in runs]
+    runs = [(source, result) for source, result in runs if source.role is not Role.NONE]
+    accepted = [source for source, result in runs if not result.refused]
+    results = [result for _, result in runs if not result.refused]
+    refusals = [
+        result
+        for source, result in runs
+        if result.refused
+        and not any(other.role is Role.WHOLE or other.signed_script == source.signed_script != "" for other in accepted)
+    ]
+    if refusals:
+        results.append(replace(refusals[0], output=b"\n".join(dict.fromkeys(each.output for each in refusals))))
+    if any(result.succeeded and source.role is not Role.OBSERVER for source, result in runs):
+        return [each if each.succeeded else each.with_note(_PARTIAL_NOTE).cut_to(RESULT_BYTES_MAX) for each in results]
+    return results
 
 
 @dataclass(slots=True)
 class _KeptRun:
-    script: Hashable  # This identifies the script and its user.
+    source: Source
     result: ProcessResult | None = None  # This stays None until the script has finished.
 
 
@@ -73,11 +123,11 @@ class KeptResults:
         """The tokens of the stored queries, oldest first."""
         return [*self._queries]
 
-    def add_run(self, token: bytes, script: Hashable = None) -> Callable[[ProcessResult], None]:
+    def add_run(self, token: bytes, source: Source | None = None) -> Callable[[ProcessResult], None]:
         """Register one more script for the query `token`, and return the function that stores its result."""
         if len(self._queries) >= KEPT_QUERIES_MAX and token not in self._queries:
             del self._queries[next(iter(self._queries))]
-        run = _KeptRun(script)
+        run = _KeptRun(source or Source())
         self._queries.setdefault(token, []).append(run)
         return partial(self._store, run)
 
@@ -99,7 +149,7 @@ class KeptResults:
         runs = self._queries.get(token, [])
         while any(run.result is None for run in runs):
             await trio.sleep(POLL_INTERVAL_S)
-        results = without_needless_refusals([(run.script, run.result) for run in runs if run.result])
+        results = relevant_results([(run.source, run.result) for run in runs if run.result])
         return decisive_result(results) if results else None
 
     def drop(self, token: bytes) -> None:

@@ -50,9 +50,9 @@ class RunningCommands:
         commands = [runs[0].command for runs in self._runs.values() if any(run.is_running() for run in runs)]
         return ProcessResult(0, encode_list(commands), 0.0, timed_out=False)
 
-    async def cancel(self, run_id: str, handler: Handler, signer: bytes) -> ProcessResult:
-        """End a command for a signer of `handler`, and return the response."""
-        return await self._cancels.carry_out(run_id, self._runs.get(run_id, []), handler, signer)
+    async def cancel(self, run_id: str, handlers: list[Handler], signer: bytes) -> ProcessResult:
+        """End a command for a signer of all `handlers`, and return the response."""
+        return await self._cancels.carry_out(run_id, self._runs.get(run_id, []), handlers, signer)
 
 
 async def _never_started(timeout_s: float, on_near_timeout: Callable[[], None]) -> ProcessResult:

@@ -27,7 +27,7 @@ from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX, abbreviate
 from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, RunOrder
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, STOP_SIGNAL_SKEW_S, ProcessResult, not_run
-from gossipd.daemon.handlers.launch.results import KeptResults, result_for_error
+from gossipd.daemon.handlers.launch.results import KeptResults, result_for_error, source_of
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service.accepted import AcceptedHandlers
 from gossipd.daemon.handlers.service.libraries import Libraries, file_id
@@ -254,7 +254,8 @@ class HandlerService:
         Raises HandlerError.
         """
         handler = self._find_handler(request, uid)
-        keep_result = self._results.add_run(request.token, (handler.script, handler.user)) if request.token else None
+        source = source_of(handler, request.event[1], request.stdin)
+        keep_result = self._results.add_run(request.token, source) if request.token else None
         result = not_run("internal error")
         is_query = request.event[0] == QUERY
         input_bytes = len(request.stdin) + len(request.claim.signature if request.claim else b"") if is_query else 0

@@ -16,6 +16,7 @@ import re
 import shutil
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 
 import trio
 
@@ -121,6 +122,18 @@ class Verifier:
             passed[b"SERF_QUERY_LTIME"] = b"0"
         return passed | {b"SERF_SELF_NAME": to_bytes(claim.node), SIGNER_VARIABLE: to_bytes(signer.name)}
 
+    async def other_exec_handlers(self, handler: Handler, claim: Claim) -> list[Handler]:
+        """Return the further handlers for commands that accept the signer of a query which `handler` has admitted."""
+        line, armored = split_signature(claim.signature)
+        signature = _parse_signature(armored)
+        found = []
+        for other in _with_other_signers(handler, EXEC_QUERY, claim):
+            async with self._turn:
+                with trio.move_on_after(VERIFY_TIMEOUT_S), suppress(Refused, OSError):
+                    await self._identify(other, line, signature, [signature.identity, *signature.alternatives])
+                    found.append(other)
+        return found
+
     async def _verify(self, handler: Handler, query_name: str, stdin: bytes, claim: Claim) -> Signer:
         """Make all checks, log the acceptance, and return the signer. Raises Refused or OSError."""
         line, armored = split_signature(claim.signature)
@@ -130,9 +143,8 @@ class Verifier:
         statement = verify_statement(line, query_name, stdin, claim, self._wall_clock())
         if len(identities) > 1:
             tried = identities[: identities.index(identity) + 1]
-            for other in claim.handlers:
-                if other.signers != handler.signers and matches_kind_and_name(other.filters, QUERY, query_name):
-                    await self._yield_to(other, line, statement.signed, signature, tried)
+            for other in _with_other_signers(handler, query_name, claim):
+                await self._yield_to(other, line, statement.signed, signature, tried)
         await in_thread(self._used.use, line, statement.signed, handler)
 
         fields = f"signer={signer.name!r} key={key_fingerprint(signer.key)}"
@@ -209,6 +221,14 @@ def find_ssh_keygen() -> str:
     if path := shutil.which(SSH_KEYGEN):
         return path
     raise CannotVerify(f"{SSH_KEYGEN} is not installed; install the package openssh-client")
+
+
+def _with_other_signers(handler: Handler, query_name: str, claim: Claim) -> list[Handler]:
+    return [
+        other
+        for other in claim.handlers
+        if other.signers != handler.signers and matches_kind_and_name(other.filters, QUERY, query_name)
+    ]
 
 
 def _parse_signature(armored: bytes) -> SshSignature:

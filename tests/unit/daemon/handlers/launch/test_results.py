@@ -11,9 +11,10 @@ from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResu
 from gossipd.daemon.handlers.launch.results import (
     KEPT_QUERIES_MAX,
     KeptResults,
+    Source,
     candidate_responses,
     decisive_result,
-    without_needless_refusals,
+    relevant_results,
 )
 from tests.support.virtual import in_virtual_time
 
@@ -35,7 +36,9 @@ def test_a_failure_decides_before_a_success_and_output_before_silence():
 
 def test_a_refusal_counts_only_if_no_other_handler_has_run_its_script():
     refusal = replace(ended(127), refused=True)
-    assert without_needless_refusals([("a", refusal), ("a", ended(1)), ("b", refusal)]) == [ended(1), refusal]
+    first, second = Source(signed_script="a"), Source(signed_script="b")
+    assert relevant_results([(first, refusal), (first, ended(1))]) == [ended(1)]
+    assert relevant_results([(second, refusal), (first, ended(1))]) == [ended(1), refusal]
 
 
 def test_only_a_new_query_displaces_the_oldest_one():

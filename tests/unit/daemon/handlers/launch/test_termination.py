@@ -66,7 +66,7 @@ async def command(script, is_ready):
     commands = RunningCommands()
 
     async def cancel():
-        result = await commands.cancel("1", HANDLER, b"ann")
+        result = await commands.cancel("1", [HANDLER], b"ann")
         return result.status, result.output.decode()
 
     async with trio.open_nursery() as nursery:

@@ -91,7 +91,7 @@ async def test_a_cancel_that_overtakes_its_command_keeps_only_that_from_starting
 async def test_only_the_latest_cancels_are_remembered():
     commands, handler = RunningCommands(), Handler((), "sh", signers="/keys")
     for number in range(cancel_module.CANCELS_KEPT_MAX + 1):
-        await commands.cancel(str(number), handler, b"ann")
+        await commands.cancel(str(number), [handler], b"ann")
     finishes = [start_true(commands, run_id, handler) for run_id in "01"]
     assert [(await finish(WAIT_S, print)).status for finish in finishes] == [0, 127]
 
@@ -100,7 +100,7 @@ async def test_only_the_latest_cancels_are_remembered():
 async def test_the_signer_of_another_handler_cancels_nothing():
     commands, handler = RunningCommands(), Handler((), "sh", signers="/keys")
     finish = start_true(commands, ID, handler)
-    assert (await commands.cancel(ID, replace(handler, user="www", signers="/others"), b"eve")).status == 1
+    assert (await commands.cancel(ID, [replace(handler, user="www", signers="/others")], b"eve")).status == 1
     assert (await finish(WAIT_S, print)).succeeded
 
 
