@@ -1,8 +1,12 @@
 """Resolves paths without letting another user's symbolic link redirect this process.
 
-Root follows its own links, and a user's link to something that belongs to the same user. For other users, this rule
-applies in directories that all may write to. A path is opened one name at a time, and each check is made on an open
-descriptor, so a link that is swapped in meanwhile cannot pass. `client/operations/copy_script.py` does the same.
+Root follows its own links, a link that no other user can replace, and a user's link to something that belongs to the
+same user. For other users, this rule applies in directories that all may write to. A path is opened one name at a time,
+and each check is made on an open descriptor, so a link that is swapped in meanwhile cannot pass.
+`client/operations/copy_script.py` does the same.
+
+In a user namespace, the host's root has no ID, and its files appear to belong to `nobody`. The owner of / therefore
+counts as root, and so do those of /dev and /proc for these two directories.
 """
 
 from __future__ import annotations
@@ -14,6 +18,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 LINKS_MAX = 40  # Linux follows no more symbolic links than this.
+HOST_DIRECTORIES = ("/dev", "/proc")  # A container with a root directory of its own may get these from the host.
 
 
 class ForeignLink(OSError):
@@ -77,16 +82,44 @@ class Location:
         if self._links > LINKS_MAX:
             raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
         is_guarded = os.geteuid() == 0 or os.fstat(self.directory).st_mode & stat.S_IWOTH
+        is_foreign = is_guarded and link.st_uid not in (0, os.geteuid()) and not _is_protected(self.directory)
         link_path = self.path
         self.path = os.path.dirname(link_path)
         self.name = "."
         self.walk(target, follow=True)
-        if is_guarded and link.st_uid not in (0, os.geteuid()):
+        if is_foreign:
             with suppress(NotADirectoryError, FileNotFoundError):
                 self._enter()
             status = self.status()
             if status is None or status.st_uid != link.st_uid:
                 raise ForeignLink(link_path)
+
+
+def _is_protected(directory: int) -> bool:
+    """Return True if no other user can replace an entry of an open directory, the directory itself, or one above it."""
+    ours = (0, os.geteuid())
+    path = "."
+    child = None
+    with suppress(OSError):  # At the latest, the loop ends when the path is too long.
+        while True:
+            status = os.stat(path, dir_fd=directory)
+            if child and os.path.samestat(status, child):
+                return True
+            # If an ACL lets any user or group write, the mode has the group's bit.
+            is_shared = status.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
+            keeps_child = status.st_mode & stat.S_ISVTX and child and child.st_uid in ours
+            if (is_shared and not keeps_child) or not (status.st_uid in ours or belongs_to_root(status)):
+                break
+            child = status
+            path += "/.."
+    return False
+
+
+def belongs_to_root(directory: os.stat_result) -> bool:
+    """Return True if a directory is root's, or in a user namespace, appears to be that of the host's root."""
+    return directory.st_uid in (0, os.stat("/").st_uid) or any(
+        os.path.exists(path) and os.path.samestat(directory, os.stat(path)) for path in HOST_DIRECTORIES
+    )
 
 
 @contextmanager

@@ -13,7 +13,7 @@ import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
-from gossipd.files.links import ForeignLink, Location, locate
+from gossipd.files.links import ForeignLink, Location, belongs_to_root, locate
 from gossipd.files.permissions import FilePermissions
 
 PRIVATE_MODE = 0o600
@@ -164,12 +164,12 @@ def open_regular(path: str, flags: int = os.O_RDONLY) -> Iterator[int]:
     with locate(path) as location:
         if status := location.status():
             require_regular(status)
-        directory_owner = os.fstat(location.directory).st_uid
+        directory = os.fstat(location.directory)
         descriptor = location.open(flags | os.O_NONBLOCK)
     try:
         status = os.fstat(descriptor)
         require_regular(status)
-        is_foreign_name = status.st_nlink > 1 and directory_owner not in (0, status.st_uid)
+        is_foreign_name = status.st_nlink > 1 and directory.st_uid != status.st_uid and not belongs_to_root(directory)
         if is_foreign_name and flags != os.O_RDONLY and os.geteuid() == 0:
             raise ForeignLink(path)
         yield descriptor

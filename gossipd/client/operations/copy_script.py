@@ -46,6 +46,18 @@ enter() {
   [ "$(env pwd -P)" = "${here:-/}" ] || swapped "$here"
   file=.
 }
+is_protected() (
+  child=
+  while status=$(stat -c '%u 0%a' .); do
+    owner=${status% *} bits=${status#* }
+    case $owner in 0|"$me"|"$(stat -c %u /)") ;; *) [ . -ef /dev ] || [ . -ef /proc ] || break;; esac
+    [ $((bits & 022)) = 0 ] || case $((bits >> 9 & 1)):$child in 1:0|1:"$me") ;; *) break;; esac
+    [ ! . -ef .. ] || exit 0
+    child=$owner
+    cd -P .. || break
+  done 2>/dev/null
+  exit 1
+)
 resolve() {
   case $1 in /*) cd /; here= file=.;; esac
   set -- "$1/"
@@ -58,10 +70,12 @@ resolve() {
     [ $((links -= 1)) -ge 0 ] || fail "$2 leads through too many links"
     link=$(stat -c '%u %i %z' "./$file") && { sleep 0.02 2>/dev/null || sleep 1; } &&
       target=$(readlink "./$file") && [ "$link" = "$(stat -c '%u %i %z' "./$file")" ] || swapped "$2"
-    set -- "$1" "$2" "${link%% *}"
+    owner=${link%% *}
+    if [ "$owner" = 0 ] || [ "$owner" = "$me" ] || is_protected; then owner=; fi
+    set -- "$1" "$2" "$owner"
     file=.
     resolve "$target"
-    case $3 in 0|"$me") continue;; esac
+    [ -n "$3" ] || continue
     [ ! -d "./$file" ] || enter
     [ "$(stat -c %u "./$file" 2>/dev/null)" = "$3" ] || foreign "$2"
   done
@@ -206,7 +220,7 @@ put() {
 overwrite() {
   [ -w "$old" ] || fail "$dest can be neither replaced with the same permissions nor written"
   if [ "$me" = 0 ] && [ "$(stat -Lc %h "$old")" != 1 ]; then
-    case $directory_owner in 0|"$(stat -Lc %u "$old")") ;; *) foreign "$dest";; esac
+    case $directory_owner in 0|"$(stat -c %u /)"|"$(stat -Lc %u "$old")") ;; *) foreign "$dest";; esac
   fi
   trap '' TERM HUP INT
   cat "$old" >before || { rm -f before; fail "cannot save the content of $dest"; }

@@ -6,18 +6,19 @@ import os
 import struct
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
 from gossipd.client.operations.copy_script import Copy, whole_payload
+from gossipd.daemon.state.files import LockedFile
 from gossipd.files.links import LINKS_MAX
 from gossipd.files.permissions import ACL_ATTRIBUTE, FilePermissions
 from gossipd.model.exec_payload import INPUT_BYTES_MAX
 from tests.support.disks import small_disk
-from tests.support.require import need_program, need_root
+from tests.support.require import need, need_program, need_root
 
 pytestmark = pytest.mark.slow
 
@@ -103,6 +104,11 @@ DESTINATIONS = {  # The links, the path that is named, and the file that is writ
     "root's link to a directory": ([("l", "etc/", 0)], "l/file", "etc/file"),
     "a user's link to their file": ([("home/l", "file", USER)], "home/l", "home/file"),
     "a user's link to their directory": ([("other/l", "../home", USER)], "other/l/new", "home/new"),
+    "a user's link in root's directory": ([("etc/l", "file", USER)], "etc/l", "etc/file"),
+    "a user's dangling link in root's directory": ([("etc/l", "new", USER)], "etc/l", "etc/new"),
+    "a user's link between root's directories": ([("l", "etc", USER)], "home/../l/file", "etc/file"),
+    "a replaceable link behind a fixed one": ([("l", "home/l", USER), ("home/l", "../etc/file", USER)], "l", None),
+    "a fixed link behind a replaceable one": ([("l", "etc/file", USER), ("home/l", "../l", USER)], "home/l", None),
     "a user's link to root's file": ([("home/l", "../etc/file", USER)], "home/l", None),
     "a user's link to another's file": ([("home/l", "../other/file", USER)], "home/l", None),
     "a user's link to root's directory": ([("home/l", "../etc", USER)], "home/l/file", None),
@@ -124,6 +130,82 @@ def test_root_follows_only_links_that_give_their_owner_nothing(write, tree, case
     assert (status, written(tree)) == ((0, [expected]) if expected else (1, [])), output
     assert ("another user's link" in output) == (not expected)
     assert all((tree / name).is_symlink() for name, _, _ in links)
+
+
+@pytest.mark.parametrize(
+    ("directory", "owner", "permissions", "is_followed"),
+    [
+        ("a/b", 0, 0o2755, True),
+        ("a/b", 0, 0o775, False),
+        ("a/b", 0, 0o1777, False),
+        ("a/b", 0, "ACL", False),
+        ("a/b", 0, "ACL for reading", True),
+        ("a/b", OTHER, 0o555, False),
+        ("a", 0, 0o1777, True),
+        ("a", 0, 0o757, False),
+        ("a", USER, 0o1755, False),
+    ],
+)
+def test_a_users_link_is_followed_if_only_root_can_replace_it(write, tree, directory, owner, permissions, is_followed):
+    (tree / "a/b").mkdir(parents=True)
+    link(tree / "a/b/l", tree / "etc/file", USER)
+    link(tree / "shortcut", "a/b", 0)
+    os.chown(tree / directory, owner, USER)
+    if isinstance(permissions, int):
+        os.chmod(tree / directory, permissions)
+    else:
+        os.setxattr(tree / directory, ACL_ATTRIBUTE, ACL if permissions == "ACL" else ACL.replace(b"\6", b"\5"))
+    assert (write(tree / "shortcut/l")[0], written(tree)) == ((0, ["etc/file"]) if is_followed else (1, []))
+
+
+def test_the_working_directory_of_a_users_process_does_not_redirect_the_write(write, tree):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=tree / "etc", user=USER) as cat:
+        os.write(cat.stdin.fileno(), b"started\n")
+        cat.stdout.readline()
+        assert (write(f"/proc/{cat.pid}/cwd/file")[0], written(tree)) == (1, [])
+
+
+def test_a_snapshot_may_lie_behind_a_link_that_only_root_can_replace(tree):
+    link(tree / "state", "etc", USER)
+    with closing(LockedFile(f"{tree}/state/file")) as snapshot:
+        assert list(snapshot.read()) == [OLD]
+        snapshot.replace(NEW)
+    assert written(tree) == ["etc/file"]
+
+
+# The interpreter and the sources may be closed to the user, so the script changes its user after the imports.
+IN_USER_NAMESPACE = f"""
+import ctypes, os, sys
+from gossipd.ctl.commands.web.saving import save
+CLONE_NEWUSER, PR_SET_DUMPABLE = 0x10000000, 4
+libc = ctypes.CDLL(None)
+os.setgid({USER})
+os.setuid({USER})
+if libc.prctl(PR_SET_DUMPABLE, 1, 0, 0, 0) or libc.unshare(CLONE_NEWUSER):
+    sys.exit(os.EX_UNAVAILABLE)
+for name, text in ("setgroups", "deny"), ("uid_map", "0 {USER} 1"), ("gid_map", "0 {USER} 1"):
+    with open("/proc/self/" + name, "w") as file:
+        file.write(text)
+if sys.argv[1] == "sh":
+    os.execvp("sh", sys.argv[1:])
+save(sys.argv[1], b"alpha")
+"""
+
+
+def test_root_of_a_user_namespace_follows_the_links_of_the_system_but_not_those_of_users():
+    command = [sys.executable, "-c", IN_USER_NAMESPACE]
+    with TemporaryDirectory(dir="/tmp") as directory:
+        os.chmod(directory, 0o755)
+        (file := Path(directory, "file")).write_bytes(OLD)
+        os.chown(file, USER, USER)
+        os.chown(directory, OTHER, OTHER)
+        link(f"{directory}/l", file, OTHER)
+        for path, output in ("/dev/stdout", b"alpha"), ("/dev/fd/1", b"alpha"), (f"{directory}/l", b""):
+            done = subprocess.run([*command, path], capture_output=True)
+            need(done.returncode != os.EX_UNAVAILABLE, "root in a container: no user namespaces here")
+            assert (done.stdout, b"another user's link" in done.stderr) == (output, not output)
+        assert "another user's link" in run_copy([*command, "sh"], f"{directory}/l")[1]
+        assert file.read_bytes() == OLD
 
 
 def test_links_are_followed_up_to_the_limit(write, tree):
