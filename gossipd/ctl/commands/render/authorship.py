@@ -8,9 +8,7 @@ from contextlib import suppress
 from shlex import quote
 
 from gossipd.base.text import to_text
-from gossipd.client.blocking import Member
-from gossipd.ctl.commands.render.safeguard import MEMBERS_SUFFIX
-from gossipd.ctl.commands.render.selection import members_in_text
+from gossipd.ctl.commands.render.safeguard import MEMBERS_SUFFIX, read_members, servers_in
 from gossipd.files.writer import PRIVATE_MODE, permissions_of, read_if_exists, recreate_file
 from gossipd.model.generated_files import (
     DEFAULT_MARKER,
@@ -28,6 +26,7 @@ from gossipd.model.generated_files import (
     record_path,
 )
 from gossipd.render.block import Block
+from gossipd.render.environment import Record
 from gossipd.render.managed_file import NEW_FILE_MODE, Rejected, create_copy
 
 
@@ -39,6 +38,7 @@ class Authorship:
         self._before = before
         self._path = record_path(part.path)
         self._record: dict[str, Written] = {}
+        self._abandoned: set[str] = set()  # the members that stay outside a new block
         with suppress(OSError):
             self._record = decode_record(read_if_exists(self._path) or b"")
 
@@ -51,19 +51,14 @@ class Authorship:
                     "or remove the marker lines to replace the whole file"
                 )
 
-    def verify_new_block(self, text: bytes, members: list[Member]) -> None:
-        """Raise Rejected if a new block with `text` would repeat what render has written elsewhere in the file."""
+    def verify_new_block(self, text: bytes, listed: set[str], members: list[Record]) -> None:
+        """Raise Rejected if a new block would repeat what render has written elsewhere in the file.
+
+        The block's `text` was made from `members`, and has those that are `listed`.
+        """
         begin, end = map(to_text, marker_lines(self.part.marker))
-        repeated = to_text(b"\n".join(set(text.splitlines()) & set(self._before.splitlines())))
-        repeats_members = bool(members_in_text(repeated, members))
-        if whole := self._record.get(WHOLE):
-            is_unchanged = whole.digest == part_digest(self._before, WHOLE) and bool(self._before.strip())
-            was_whole = is_unchanged or repeats_members
-        else:  # Earlier versions recorded only the members.
-            was_whole = (
-                repeats_members and not (self._record or self._blocks()) and self._has_members_record(DEFAULT_MARKER)
-            )
-        if was_whole:
+        self._abandoned = self._listed_by_whole(text, members)
+        if self._abandoned & listed:
             raise Rejected(
                 "it was rendered as a whole, so a new block would list the members twice: "
                 f"put the lines {begin!r} and {end!r} around the generated lines"
@@ -78,6 +73,8 @@ class Authorship:
         """Return what may be a mistake, but may also be a deliberate change of the command."""
         if self.part.marker == WHOLE:
             return []
+        if self._abandoned:
+            return ["the file was rendered as a whole, and the members outside the new block are no longer updated"]
         if not Block(self.part.marker).is_in(self._before):
             return [f"this template already has a block in the file, with {_option(twin)}" for twin in self._twins()]
         last = self._record.get(self.part.marker)
@@ -121,6 +118,21 @@ class Authorship:
                 os.utime(descriptor, ns=(modified_ns, modified_ns))
 
         recreate_file(self._path, encode_record(record), PRIVATE_MODE if is_public else permissions, prepare)
+
+    def _listed_by_whole(self, text: bytes, members: list[Record]) -> set[str]:
+        """Return the members that the file lists because it was rendered as a whole.
+
+        After an edit, only the lines that the new `text` has too are known to be generated.
+        """
+        whole = self._record.get(WHOLE)
+        was_whole = whole or not (self._record or self._blocks())  # Earlier versions recorded only the members.
+        if not (was_whole and self._has_members_record(DEFAULT_MARKER)):
+            return set()
+        lines = self._before.splitlines()
+        if not whole or whole.digest != part_digest(self._before, WHOLE):
+            lines = sorted(set(lines) & set(text.splitlines()))
+        former = read_members(hidden_sibling(self.part.path, MEMBERS_SUFFIX))
+        return set(servers_in(to_text(b"\n".join(lines)), "", former or members))
 
     def _blocks(self) -> list[str]:
         """Return the markers of render's blocks in the file. Without a record, their other hidden files reveal them."""

@@ -96,15 +96,15 @@ class _Draft:
             self.text, bad_values = without_bad_values(members, self._template.render)
         except TemplateBug as error:  # The template may need at least one member.
             raise TemplateBug("; ".join(filter(None, (str(error), self.selection.why_empty)))) from None
+        self.safeguard = Safeguard(arguments, self._template, self.selection, self.records_path, old_text)
         self.authorship = Authorship(rendered_part(arguments, arguments.words[0], path), before)
         if not block:
             self.authorship.verify_whole(self.text.encode())
         elif before == self.text.encode():  # The file was rendered as a whole, and now becomes the block.
             self._parts = Parts(b"", before, b"")
         elif not self._parts.block:
-            self.authorship.verify_new_block(self.text.encode(), self.selection.everyone)
+            self.authorship.verify_new_block(self.text.encode(), self.safeguard.servers(self.text), members)
         self.left_out = bad_values | dict.fromkeys(self.selection.misnamed, "not a host name")
-        self.safeguard = Safeguard(arguments, self._template, self.selection, self.records_path, old_text)
 
     def content(self, text: str) -> bytes:
         """Return the content of the file for an output of the template."""

@@ -48,7 +48,7 @@ class Safeguard:
         self._before = before
         self._record_path = hidden_sibling(path, MEMBERS_SUFFIX)
         self._earlier_path = hidden_sibling(path, EARLIER_SUFFIX)
-        self._recorded = _read_members(self._record_path)
+        self._recorded = read_members(self._record_path)
         self._fixed_text = self._try_to_render([])
 
     def verify(self, text: str, left_out: dict[str, str], by_check: bool = False) -> None:
@@ -76,8 +76,12 @@ class Safeguard:
             replace_state_file(self._record_path, json.dumps(members).encode(), mode=0o600)
         replace_state_file(self._earlier_path, None)
 
+    def servers(self, text: str) -> set[str]:
+        """Return the names of the members that an output of the template lists."""
+        return set(servers_in(text, self._fixed_text, self._selection.records))
+
     def _has_servers(self, text: str, members: list[Record]) -> bool:
-        return any(_servers_in(text, self._fixed_text, members))
+        return any(servers_in(text, self._fixed_text, members))
 
     def _try_to_render(self, members: list[Record]) -> str:
         """Return the text for these members, or "" if the template fails with them."""
@@ -103,7 +107,7 @@ class Safeguard:
         with connect(self._arguments) as client:
             usable = [member for member in client.members() if self._could_serve(member)]
         if self._recorded:
-            lost = set(_servers_in(self._before, text, self._recorded))
+            lost = set(servers_in(self._before, text, self._recorded))
             if selects_nobody and not lost:  # The text names its servers in a way that is not recognized.
                 lost = {member["name"] for member in self._recorded}
             return lost.intersection(member.name for member in usable)
@@ -117,7 +121,7 @@ class Safeguard:
         return not is_gone and not (instance and instance.state is ServiceState.DRAINED)
 
 
-def _servers_in(text: str, other: str, members: list[Record]) -> Iterator[str]:
+def servers_in(text: str, other: str, members: list[Record]) -> Iterator[str]:
     """Yield the members that `text` mentions more often than `other`: by name, address or a tag's unique value."""
     text = _as_words(text)
     other = _as_words(other)
@@ -134,7 +138,7 @@ def _as_words(text: str) -> str:
     return "".join(f" {word} " for word in re.findall(r"[^\W_]+", text.lower()))
 
 
-def _read_members(path: str) -> list[Record]:
+def read_members(path: str) -> list[Record]:
     """Return the recorded members, or none if the record is missing, damaged or another user's."""
     with suppress(OSError, ValueError, TypeError, LookupError, AttributeError, RecursionError):
         members = list(json.loads(read_text(path)))

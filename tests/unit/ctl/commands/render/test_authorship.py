@@ -59,6 +59,33 @@ def test_a_block_is_not_appended_to_a_file_that_was_rendered_whole(render, file,
     assert render(NAMES, "--block")[::2] == (0, "127.0.1.1 alpha\n" + BLOCK)
 
 
+HOST_NAMES = "{% for m in members %}\nserver srv-{{ m.name }}.example.com\n{% endfor %}\n"
+
+
+@pytest.mark.parametrize(
+    ("whole", "selection", "block", "warns"),
+    [
+        ("# heading\n", "role=web", LINES, False),
+        ("# heading\n" + LINES, "role=none", "# heading\n" + LINES, False),
+        ("count {{ members | length }}\n", "role=web", LINES, False),
+        ("master alpha\n", "role=web", "master alpha\n" + LINES, False),
+        (LINES, "role=web", "# footer\n", True),
+        (LINES, "role=db", LINES, True),
+    ],
+)
+def test_a_block_that_repeats_no_member_is_appended_to_a_whole_file(render, whole, selection, block, warns):
+    text = render(whole, "--tag", selection)[2]
+    code, err, after = render(block, "--block", "--tag", "role=web")
+    assert (code, "no longer updated" in err) == (0, warns) and after.startswith(text + BEGIN)
+    assert render(block, "--block", "--tag", "role=web") == (0, "", after)
+
+
+@pytest.mark.parametrize(("whole", "block"), [(HOST_NAMES, LINES), (LINES, HOST_NAMES)])
+def test_a_member_is_not_listed_twice_in_different_forms(render, whole, block):
+    text = render(whole)[2]
+    assert render(block, *WEB, "--tag", "role=web")[::2] == (1, text)
+
+
 def test_a_block_that_another_command_wrote_is_replaced_with_a_warning(render):
     render(NAMES, "--block")
     code, err, text = render(NAMES, "--block", "--tag", "role=web")
