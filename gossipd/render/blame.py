@@ -20,7 +20,7 @@ from typing import Any
 import jinja2
 
 from gossipd.render.environment import PLAIN_WORD, MissingTag, MissingTagError, Record, Tags, Trace
-from gossipd.render.limits import RANGE_ITEMS_MAX, RangeTooLong
+from gossipd.render.ranges import RangeTooLong
 
 # These errors depend on a value rather than on its type.
 VALUE_ERRORS = (jinja2.UndefinedError, ValueError, ArithmeticError)
@@ -33,10 +33,10 @@ def blame_for_error(error: Exception, reads: list[tuple[Tags, str]], keys_in_lin
 
     `reads` has the tags that were read, and `keys_in_line` the names of those that the failing line computes with.
     """
-    if isinstance(error, MissingTagError):
+    if isinstance(error, (MissingTagError, RangeTooLong)):
         return error.member_name, str(error)
     for tags, key in reversed(reads):
-        if reason := _why_unsuitable(tags, key, error, key in keys_in_line):
+        if reason := _why_unsuitable(tags, key, error):
             return tags.member_name, reason
     if reads and isinstance(error, VALUE_ERRORS):
         tags, key = reads[-1]
@@ -47,7 +47,7 @@ def blame_for_error(error: Exception, reads: list[tuple[Tags, str]], keys_in_lin
     return "", ""
 
 
-def _why_unsuitable(tags: Tags, key: str, error: Exception, is_in_line: bool) -> str:
+def _why_unsuitable(tags: Tags, key: str, error: Exception) -> str:
     """Return how the tag `key` explains this kind of `error`, or "" if it does not."""
     if key not in tags:
         # Python names only the type of an unsuitable operand, so the tag that was read last is taken to be the one.
@@ -57,11 +57,6 @@ def _why_unsuitable(tags: Tags, key: str, error: Exception, is_in_line: bool) ->
     with suppress(ValueError, OverflowError):
         if isinstance(error, (OverflowError, ValueError)) and not math.isfinite(float(text)):
             return f'the tag "{key}" is not a finite number'
-        if isinstance(error, RangeTooLong):
-            # The tag must reach the limit by itself, and either be a bound of the range or be read in the same line.
-            number = int(text) if text.isdecimal() else int(float(text))
-            if abs(number) >= RANGE_ITEMS_MAX and (number in error.bounds or is_in_line):
-                return f'the tag "{key}" is too large: {error}'
     return ""
 
 

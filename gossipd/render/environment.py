@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial, wraps
 from inspect import currentframe
@@ -21,7 +21,8 @@ from jinja2 import nodes
 from jinja2.visitor import NodeTransformer
 
 from gossipd.client.blocking import ClientError
-from gossipd.render.limits import limited_range
+from gossipd.render.limits import RANGE_ITEMS_MAX
+from gossipd.render.ranges import LongRange, RangeTooLong, RangeUses, before_all_steps, template_range
 
 # Text that needs no quoting in any common configuration format.
 PLAIN_WORD = re.compile(r"[\w.:/@+,=~\[\]-]*", re.ASCII)
@@ -37,7 +38,6 @@ UNDEFINED_AWARE = ("default", "d", "defined", "undefined")
 # The position of the argument `case_sensitive` of `groupby`, counting the environment and the items.
 CASE_SENSITIVE_POSITION = 4
 
-READS_KEPT_MAX = 250_000  # Nested loops over the members read so many tags that a full record would exhaust the memory.
 QUOTED_CHARACTERS_MAX = 1024  # A message quotes this much of a printed text, which is more than any name or tag.
 
 NEEDS_SERVICE = "the field 'service' exists only with the option --service NAME of gossipctl render"
@@ -70,8 +70,31 @@ class Trace:
     error: Exception | None = None
     missing: dict[str, str] = field(default_factory=dict)  # A message for each member whose missing tag was printed.
     unsafe: dict[str, str] = field(default_factory=dict)  # A message for each printed text that is no plain word.
-    # The latest tags that were looked up, in that order.
-    reads: deque[tuple[Tags, str]] = field(default_factory=lambda: deque(maxlen=READS_KEPT_MAX))
+    _reads: dict[tuple[str, str], Tags] = field(default_factory=dict)
+
+    def note_read(self, tags: Tags, key: str) -> None:
+        entry = tags.member_name, key
+        self._reads.pop(entry, None)
+        self._reads[entry] = tags
+
+    def reads(self) -> list[tuple[Tags, str]]:
+        """Return the tags that were looked up, in the order of their latest use."""
+        return [(tags, key) for (_, key), tags in self._reads.items()]
+
+    def blame_for_range(self, numbers: range, keys: tuple[str, ...]) -> None:
+        """Raise RangeTooLong for a tag that reaches the limit by itself, and is a bound or else one of the `keys`."""
+        suspects = []
+        for tags, key in reversed(self.reads()):
+            text = dict.get(tags, key, "")
+            with suppress(ValueError, OverflowError):
+                number = int(text) if text.isdecimal() else int(float(text))
+                if abs(number) >= RANGE_ITEMS_MAX:
+                    if number in (numbers.start, numbers.stop):
+                        raise RangeTooLong(tags.member_name, key)
+                    if key in keys:
+                        suspects.append(RangeTooLong(tags.member_name, key))
+        if suspects:
+            raise suspects[0]
 
 
 class Fields(dict[str, Any]):
@@ -106,12 +129,12 @@ class Tags(dict[str, str]):
         return MissingTag(self, key)
 
     def __getitem__(self, key: str) -> str:
-        self.trace.reads.append((self, key))
+        self.trace.note_read(self, key)
         return super().__getitem__(key)
 
     def get(self, key: str, default: Any = None) -> Any:
         if key in self or default is None:
-            self.trace.reads.append((self, key))
+            self.trace.note_read(self, key)
         return super().get(key, default)
 
     def describe_missing(self, key: object) -> str:
@@ -200,13 +223,21 @@ class Environment(jinja2.Environment):
         self.trace = Trace()
         self.trees: dict[str, nodes.Template] = {}  # The syntax of each compiled file, by its path.
         self.policies["json.dumps_kwargs"] = {"sort_keys": True, "default": _missing_as_json}
-        self.globals["range"] = limited_range
+        self.globals["range"] = template_range
         self.tests["reserved_host"] = _is_reserved_host
         self.filters["groupby"] = _case_sensitive(self.filters["groupby"])
         tables: list[dict[str, Any]] = [self.filters, self.tests]
         for table in tables:
             table.update({name: _strict(call) for name, call in table.items() if name not in UNDEFINED_AWARE})
         self.filters[_MethodCalls.FILTER] = _strict(super().getattr)
+        self.filters[RangeUses.VARIABLE_FILTER] = self._with_blame
+        self.filters[RangeUses.ALL_STEPS_FILTER] = before_all_steps
+
+    def _with_blame(self, value: object, *keys: str) -> object:
+        """Let a long range find the member that has caused its length, with `Trace.blame_for_range`."""
+        if isinstance(value, LongRange):
+            return LongRange(value.numbers, partial(self.trace.blame_for_range, value.numbers, keys))
+        return value
 
     @jinja2.pass_context  # Without this, Jinja2 would evaluate constants only once, when it compiles them.
     def _examine_output(self, context: object, value: object) -> object:
@@ -233,9 +264,9 @@ class Environment(jinja2.Environment):
         return key if isinstance(key, MissingTag) and isinstance(value, Missing) else value
 
     def compile(self, source: Any, name: Any = None, filename: Any = None, *more: Any, **options: Any) -> Any:
-        """Compile a template as Jinja2 does, after rewriting its method calls with `_MethodCalls`."""
+        """Compile a template as Jinja2 does, after rewriting it with `RangeUses` and `_MethodCalls`."""
         self.trees[filename] = self.parse(source, name, filename)  # Compiling changes a tree, so this one is separate.
-        tree = _MethodCalls().visit(self.parse(source, name, filename))
+        tree = _MethodCalls().visit(RangeUses().visit(self.parse(source, name, filename)))
         return super().compile(tree.set_environment(self), name, filename, *more, **options)
 
 

@@ -2,7 +2,7 @@
 
 A timer polls the CPU time and memory, which covers every operator, filter and macro, and the constants that Jinja2
 computes when it compiles. Both limits hold for one pass only, so the commands of --check and --reload inherit neither.
-`range` has a limit of its own, because Python handles no signal inside a built-in function such as `sum`.
+Python handles no signal inside a built-in function such as `sum`, so `ranges.py` hands out long ranges in pieces.
 
 The kernel refuses a single huge allocation, for which a poll would come too late. Its limit is higher than the polled
 one, because Python 3.11 can hang if it has no memory left to handle a MemoryError.
@@ -23,7 +23,7 @@ MIB = 1024 * 1024
 OUTPUT_BYTES_MAX = 64 * MIB  # This is 1 KiB for each member at the default of `swim.members_max`.
 MEMORY_BYTES_MAX = 512 * MIB  # The process may grow by this much during one pass.
 MEMORY_RESERVE_BYTES = 128 * MIB  # This is more than small objects can fill between two polls.
-RANGE_ITEMS_MAX = 250_000  # All ports, or the addresses of a /16, fit several times.
+RANGE_ITEMS_MAX = 250_000  # A member's tag may cause this many steps through a range. All ports fit several times.
 CPU_BASE_S = 5.0
 CPU_PER_PAIR_S = 20e-6  # A template may compare each member with every other.
 CPU_MAX_S = 300.0
@@ -35,22 +35,6 @@ _Result = TypeVar("_Result")
 
 class Overrun(BaseException):
     """A pass has exceeded a limit. This is no Exception, because Jinja2 ignores those while it computes constants."""
-
-
-class RangeTooLong(Exception):
-    """A template has called `range` with `bounds` that are too far apart, perhaps because of a member's tag."""
-
-    def __init__(self, bounds: tuple[int, ...]) -> None:
-        super().__init__(f"a range exceeds the limit of {RANGE_ITEMS_MAX:,} items")
-        self.bounds = bounds
-
-
-def limited_range(*bounds: int) -> range:
-    """Return `range(*bounds)`. Raises RangeTooLong."""
-    numbers = range(*bounds)
-    if numbers[RANGE_ITEMS_MAX:]:  # `len` can overflow.
-        raise RangeTooLong(bounds)
-    return numbers
 
 
 def join_output(pieces: Iterable[str]) -> str:

@@ -21,7 +21,7 @@ def strings_in(tree: nodes.Template) -> set[str]:
     return {node.value for node in tree.find_all(nodes.Const) if isinstance(node.value, str)}
 
 
-def _tag_name(expression: nodes.Node) -> str:
+def tag_name(expression: nodes.Node) -> str:
     """Return NAME if the expression is `x.tags.NAME`, `x.tags["NAME"]` or `x.tags.get("NAME")`, and otherwise ""."""
     match expression:
         case nodes.Getattr(node=nodes.Getattr(attr="tags"), attr=name):
@@ -38,7 +38,7 @@ def _tag_name(expression: nodes.Node) -> str:
 def unquoted_values(tree: nodes.Template) -> Iterator[tuple[str, str, int]]:
     """Yield the tag, the value in lower case and the line wherever a tag must equal a number or a boolean."""
     converted = {
-        (_tag_name(node.node), node.lineno)
+        (tag_name(node.node), node.lineno)
         for node in tree.find_all(nodes.Filter)
         if node.node and node.name in ("int", "float")
     }
@@ -46,7 +46,7 @@ def unquoted_values(tree: nodes.Template) -> Iterator[tuple[str, str, int]]:
         operand = comparison.ops[0]
         if (
             operand.op in ("eq", "in")
-            and (tag := _tag_name(comparison.expr))
+            and (tag := tag_name(comparison.expr))
             and (tag, comparison.lineno) not in converted
         ):
             for value in operand.expr.items if isinstance(operand.expr, (nodes.List, nodes.Tuple)) else [operand.expr]:
@@ -56,7 +56,7 @@ def unquoted_values(tree: nodes.Template) -> Iterator[tuple[str, str, int]]:
 
 def tags_computed_with(node: nodes.Node, line: int) -> Iterator[str]:
     """Yield the names of the tags that the template reads in this line, except in conditions."""
-    if node.lineno == line and (tag := _tag_name(node)):
+    if node.lineno == line and (tag := tag_name(node)):
         yield tag
     for child in node.iter_child_nodes(exclude=("test",)):
         yield from tags_computed_with(child, line)

@@ -57,7 +57,7 @@ class Template:
             reasons = blame_for_unsafe(trace.unsafe, members, self._trace)
             raise BadValues(reasons) if reasons else TemplateBug(next(iter(trace.unsafe.values())))
         if trace.error:
-            raise self._classify(trace.error, list(trace.reads))
+            raise self._classify(trace.error, trace.reads())
         self._reject_unquoted_values(members)
         return trace.text
 

@@ -56,7 +56,9 @@ def process_state() -> tuple:
         pytest.param("{{ 'x' * 10**10 }}", {}, "512 MiB of memory", id="repetition"),
         pytest.param(DOUBLING, {"MEMORY_BYTES_MAX": 16 * MIB}, "16 MiB of memory", id="doubling"),
         pytest.param("{% set s %}" + WORDY + "{% endset %}", {"MEMORY_BYTES_MAX": 16 * MIB}, "memory", id="captured"),
-        pytest.param("{{ range(10**30) | first }}", {}, "250,000 items", id="range"),
+        pytest.param("{{ range(10**10) | sum }}", {"CPU_BASE_S": 0.03}, "CPU time", id="sum"),
+        pytest.param("{{ -1 in range(10**30)[1:] | reverse }}", {"CPU_BASE_S": 0.03}, "CPU time", id="search"),
+        pytest.param("{{ range(10**10) | list }}", {}, "memory", id="list"),
         pytest.param("{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}", {}, "recursion", id="recursion"),
     ],
 )
@@ -77,10 +79,36 @@ def test_output_is_counted_in_bytes(monkeypatch):
         template("é{{ 123 }}").render([])
 
 
-def test_a_range_is_limited_by_its_length():
-    assert len(limits.limited_range(0, 2 * RANGE_ITEMS_MAX, 2)) == RANGE_ITEMS_MAX
-    with pytest.raises(limits.RangeTooLong):
-        limits.limited_range(RANGE_ITEMS_MAX + 1)
+@pytest.mark.parametrize(
+    ("expression", "result"),
+    [
+        ("n in range(1, 16777216)", True),
+        ("n is in range(1, 2**128, 2)", False),
+        ("[2.0, 2.5, '2', none, true, members[0].tags.absent] | select('in', range(2**128)) | join(',')", "2.0,True"),
+        ("range(n) | length", 5000000),
+        ("range(n) | last", 4999999),
+        ("range(n, 2**128) | reject('in', [n]) | first", 5000001),
+        ("range(2**128)[n:][:2] | join(',')", "5000000,5000001"),
+        ("range(n)[-2]", 4999998),
+        ("range(n) | random < n", True),
+        ("range(1, 2**128).index(n) + range(2**128).count('x') + range(1, n).start", 5000000),
+        ("range(2**128) and range(n) == range(0, n) != range(1, n)", True),
+        ("range(n) | safe", "range(0, 5000000)"),
+        ("range(300000) | sum", 44999850000),
+        ("members[0].tags.n | int in range(n - 300000, n + 1)[-5:] | list", True),
+        ("members[0].tags.n | int in range(4700000, 5000000) | list", False),
+    ],
+)
+def test_a_long_range_costs_only_the_work_that_is_done_with_it(expression, result):
+    source = template("{% set n = members[0].tags.n | int %}{{ " + expression + " }}")
+    assert source.render(members("5000000")) == str(result)
+
+
+@pytest.mark.parametrize("filters", ["list | length", "reverse | list | length"])
+def test_a_tag_may_cause_a_limited_number_of_steps(filters):
+    source = template("{% for m in members %}{{ range(m.tags.n | int) | " + filters + " }}{% endfor %}")
+    text, left_out = without_bad_values(members(str(RANGE_ITEMS_MAX), str(RANGE_ITEMS_MAX + 1)), source.render)
+    assert (text, list(left_out)) == (str(RANGE_ITEMS_MAX), ["web1"])
 
 
 @pytest.mark.parametrize(("count", "limit_s"), [(0, 5), (1000, 25), (4000, 300)])
@@ -123,7 +151,13 @@ def test_the_check_and_the_reload_inherit_no_limit(render):
 
 @pytest.mark.parametrize("value", ["250001", "1e12", "9" * 400], ids=len)
 @pytest.mark.parametrize(
-    "body", ["{{ range(1, m.tags.n | int + 1) | length }}", "{% set n = m.tags.n | int %}\n{{ range(n) | length }}"]
+    "body",
+    [
+        "{{ range(1, m.tags.n | int + 1) | reverse | list | first }}",
+        "{% set n = m.tags.n | int %}\n{{ range(2 * n) | list | length // 2 }}",
+        "{% macro f(n) %}{% for i in range(n) %}{{ n if loop.last else '' }}{% endfor %}{% endmacro %}\n"
+        "{{ f(m.tags.n | int) }}",
+    ],
 )
 def test_a_member_whose_tag_makes_a_range_too_long_is_left_out(body, value):
     source = template("{% for m in members %}" + body + "{% endfor %}")
@@ -131,10 +165,9 @@ def test_a_member_whose_tag_makes_a_range_too_long_is_left_out(body, value):
     assert (text, list(left_out)) == ("23", ["web1"])
 
 
-@pytest.mark.parametrize(("value", "separator"), [("2", " "), ("5000000", "\n")])
-def test_an_unrelated_tag_is_not_blamed_for_a_range(value, separator):
-    with pytest.raises(TemplateBug):
-        template("{{ members[0].tags.n }}" + separator + "{{ range(10**9) }}").render(members(value))
+def test_an_unrelated_tag_is_not_blamed_for_a_range():
+    with pytest.raises(LimitExceeded):
+        template("{% set n = 10**10 %}{{ members[0].tags.n }} {{ range(n) | list }}").render(members("5000000"))
 
 
 def test_a_missing_tag_does_not_make_a_runaway_template_run_again(monkeypatch):
@@ -151,12 +184,11 @@ def test_the_search_for_rejected_members_ends_at_the_first_limit():
         render_without_rejected(members("1", "2"), render, render)
 
 
-def test_only_the_latest_reads_of_tags_are_kept(monkeypatch):
-    monkeypatch.setattr(environment, "READS_KEPT_MAX", 2)
+def test_only_the_latest_read_of_each_tag_is_kept():
     tags = environment.Tags({}, "web1", environment.Trace())
-    for key in "abc":
+    for key in "abac":
         tags.get(key)
-    assert [key for _, key in tags.trace.reads] == ["b", "c"]
+    assert [key for _, key in tags.trace.reads()] == ["b", "a", "c"]
 
 
 def test_a_message_quotes_only_the_start_of_a_huge_text():
