@@ -18,8 +18,8 @@ import trio
 from gossipd.client import calls, records
 from gossipd.client.daemon_state import DaemonState
 from gossipd.config.handlers import parse_handler_spec
+from gossipd.config.loader import load
 from gossipd.config.schema import Config
-from gossipd.config.sections import NodeSection
 from gossipd.core.mdns.service import ServiceRecords
 from gossipd.daemon.handlers.launch.process import not_run
 from gossipd.daemon.rpc.alerts import AlertCommands
@@ -51,7 +51,6 @@ LINES = [
     ("services", "SERVICES", 0),
     ("join 127.0.0.2", "JOIN", 0),
     ("reload", "RELOAD", 0),
-    ("info --settings", "SETTINGS", 0),
     ("event deploy v1", "SENT", 0),
     (f"keys install {KEY}", "KEYS", 0),
     (f"keys remove {KEY}", "KEYS", 0),
@@ -98,7 +97,8 @@ def test_the_commands_understand_a_cluster_with_failed_members(run, paths, tmp_p
     async def cluster():
         async with machines() as start:
             one, *others = (start(number, keys=(bytes(16),)) for number in range(1, 5))
-            one.config = Config(node=NodeSection(name="n1"))
+            (tmp_path / "a.toml").write_text('[log]\nlevel = "debug"')
+            one.config = load([str(tmp_path / "a.toml")])
             await trio.sleep(1)
             await one.joiner.join([other.address[0] for other in others], False)
             await trio.sleep(5)
@@ -111,6 +111,7 @@ def test_the_commands_understand_a_cluster_with_failed_members(run, paths, tmp_p
             yield [replace(one.backend, alerts=alerts, next_key=next_key, reloader=FakeBackend())]
 
     with real_daemons(paths[:1], cluster()) as replies:
+        assert "log.level" in repr(run("info --settings", "SETTINGS"))
         for line, schema, status in LINES:
             stdin(monkeypatch, KEY.encode() if line.endswith(" -") else b"")
             run(line, schema, status)
