@@ -48,13 +48,15 @@ def package_changelogs() -> dict[Path, str]:
     """Return the files with the packages' changelogs, which have an entry for each release."""
     (maintainer,) = re.findall(r"^Maintainer: (.+)", (ROOT / "packaging/debian/control").read_text(), re.MULTILINE)
     deb, rpm = [], []
-    for release in (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1:]:
+    releases = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1:]
+    for position, release in enumerate(releases, 1):
         heading = re.match(r"(\d+\.\d+) \((.+)\)\n", release)
         assert heading, "a section of CHANGELOG.md begins like this: ## 0.2 (2027-01-01)"
         version, day = f"{heading[1]}.0", date.fromisoformat(heading[2])
+        second = sum(f"({day})\n" in earlier for earlier in releases[position:])  # Debian wants increasing times.
         deb.append(
             f"gossipd ({version}) unstable; urgency=medium\n\n{upgrade_steps(release, '  * ')}\n\n"
-            f" -- {maintainer}  {day:%a, %d %b %Y} 00:00:00 +0000\n"
+            f" -- {maintainer}  {day:%a, %d %b %Y} 00:00:{second:02} +0000\n"
         )
         rpm.append(f"* {day:%a %b %d %Y} {maintainer} - {version}-1\n{upgrade_steps(release, '- ')}\n")
     spec = ROOT / "packaging/rpm/gossipd.spec"

@@ -385,7 +385,7 @@ async def test_a_check_that_becomes_impossible_again_is_logged_again(caplog):
 
 def test_the_markers_are_read_where_the_drain_unit_keeps_them():
     unit = (ROOT / "systemd/gossipd-drain@.service").read_text()
-    assert f"RuntimeDirectory={units.MARKERS.removeprefix('/run/')}/%i\n" in unit
+    assert f"WorkingDirectory=-{units.MARKERS}/%i\n" in unit
 
 
 @pytest.mark.parametrize("prefix", ["/etc", "/run", "/usr/lib", "/lib"])
