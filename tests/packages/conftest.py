@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.booted import BASE, Booted, Machine
+from tests.support.booted import BASE, OLDEST, Booted, Machine
 from tests.support.require import ROOT, need, need_netns, need_program
 
 WHAT = "packages and service on machines that boot"
@@ -24,28 +24,29 @@ def built_packages() -> list[Path]:
     """Return the package files of gossipd and python3-gossipd."""
     need_netns(WHAT)
     need_program("systemd-nspawn", WHAT)
-    need((BASE / "ready").exists(), f"{WHAT}: no system in {BASE}, see tests/support/prepare")
+    for system in (BASE, OLDEST):
+        need((system / "ready").exists(), f"{WHAT}: no system in {system}, see tests/support/prepare")
     found = sorted((ROOT / "dist").glob("*gossipd_*.deb"))
     assert len(found) == 2, "make deb comes first"
     return found
 
 
-def installed_layers(packages: list[Path]) -> list[Path]:
+def installed_layers(packages: list[Path], system: Path = BASE) -> list[Path]:
     """Return the disk of a machine on which the packages have been installed. All workers share it."""
-    layer = ROOT / "build/deb/installed"  # `make deb` removes it.
+    layer = ROOT / f"build/deb/installed-{system.name}"  # `make deb` removes it.
     with layer.with_suffix(".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not layer.exists():
             unfinished = layer.with_suffix(".new")
             shutil.rmtree(unfinished, ignore_errors=True)
-            with Booted(["image"], packages) as network:
+            with Booted(["image"], packages, layers=[system]) as network:
                 machine = network.machines["image"]
                 machine.run(INSTALL)
                 machine.power_off()
                 machine.save_layer(unfinished)
             shutil.rmtree(unfinished / "var/log/journal")
             unfinished.rename(layer)
-    return [layer, BASE]
+    return [layer, system]
 
 
 def newer_packages(packages: list[Path], directory: Path) -> list[Path]:
@@ -69,6 +70,12 @@ def packages() -> list[Path]:
 @pytest.fixture(scope="session")
 def installed(packages: list[Path]) -> list[Path]:
     return installed_layers(packages)
+
+
+@pytest.fixture(scope="module", params=[BASE, OLDEST], ids=lambda system: system.name)
+def system(request: pytest.FixtureRequest) -> Path:
+    """Run a test on the oldest supported release of Debian too."""
+    return request.param
 
 
 @pytest.fixture(scope="session")

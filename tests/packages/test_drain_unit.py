@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.packages.conftest import invocation
+from tests.packages.conftest import installed_layers, invocation
 from tests.support.booted import Booted, Machine
 
 WITHIN_S = 15.0
@@ -37,6 +37,15 @@ UNITS = {
     "emergency.service.d/shell.conf": IDLE_SHELL,
     "gossipd-drain@.service.d/short.conf": f"[Service]\nEnvironment=DRAIN_SECONDS={DRAIN_S}\n",
 }
+# Each of these units ends soon after its start unless the file exists, and then waits for its restart.
+REPAIRED = "test -e /run/repaired-%N"
+ENDINGS = {
+    "before-start": f"ExecStartPre={REPAIRED}\nExecStart=sleep 1000",
+    "after-start": f"ExecStart=sleep 1000\nExecStartPost={REPAIRED}",
+    "at-once": f"ExecStart=sh -c '{REPAIRED} && exec sleep 1000'",
+    "slowly": f"ExecStart=sh -c 'sleep 0.5; {REPAIRED} && exec sleep 1000'\nExecStopPost=sleep 1",
+}
+GENERATOR_MASK = "/etc/systemd/system-generators/gossipd-drain-generator"
 AWAIT_JOBS = f"timeout {WITHIN_S} sh -c 'while systemctl list-jobs --no-legend | grep -q .; do sleep 0.1; done'"
 # This loop records the time at which it first sees the file "planned" without the file "active".
 WATCH = """rm -f /root/planned /root/stopped; for try in $(seq 1500); do
@@ -44,8 +53,8 @@ test "$(ls '/run/gossipd-units/{}' 2>&1)" = planned && exec date +%s.%N >/root/p
 
 
 @pytest.fixture(scope="module")
-def machine(installed) -> Iterator[Machine]:
-    with Booted(["web1"], layers=installed) as network:
+def machine(packages, system) -> Iterator[Machine]:
+    with Booted(["web1"], layers=installed_layers(packages, system)) as network:
         machine = network.machines["web1"]
         for name, text in UNITS.items():
             machine.write(f"/etc/systemd/system/{name}", text)
@@ -84,7 +93,7 @@ def test_a_stop_or_restart_waits_for_the_drain_and_a_reload_changes_nothing(mach
     assert_drains_first(machine, unit, f"systemctl restart '{typed}'")
     wait_until_active(machine, unit)
     assert_drains_first(machine, unit, f"systemctl stop '{typed}'")
-    assert files(machine, unit) == []
+    machine.run(f"test ! -e '/run/gossipd-units/{unit}'")
     machine.run(f"systemctl start '{typed}'")
     wait_until_active(machine, unit)
 
@@ -112,11 +121,72 @@ def test_a_crash_is_no_planned_stop_and_does_not_delay_the_restart(machine, unit
     machine.run(f"rm -r /etc/systemd/system/gossipd-drain@{unit}.service.d; systemctl daemon-reload")
 
 
+def test_a_wait_that_times_out_leaves_no_file(machine):
+    machine.write(
+        "/etc/systemd/system/gossipd-drain@app@4.service.d/zz.conf",
+        "[Service]\nEnvironment=DRAIN_SECONDS=1000\nTimeoutStopSec=2\n",
+    )
+    machine.run("systemctl daemon-reload; systemctl start gossipd-drain@app@4; systemctl stop app@4")
+    assert machine.run("systemctl show -P Result gossipd-drain@app@4; systemctl reset-failed") == "timeout\n"
+    assert files(machine, "app@4") == []
+
+
 def test_a_unit_that_fails_to_start_is_active_only_when_it_has_succeeded(machine):
     machine.run("systemctl enable gossipd-drain@broken; ! systemctl start broken")
     assert files(machine, "broken") == []
     machine.run("touch /run/repaired")
     wait_until_active(machine, "broken")
+
+
+def assert_waits_for_its_restart(machine: Machine, unit: str) -> None:
+    """Check that the unit has been started once, and that no job is left to start it again or to hold up others."""
+    machine.wait(f"test $(systemctl show -P SubState {unit}) = auto-restart", WITHIN_S)
+    machine.run(AWAIT_JOBS)
+    assert machine.run(f"systemctl show -P SubState {unit}; wc -l </run/starts-{unit}").split() == ["auto-restart", "1"]
+    assert files(machine, unit) == []
+
+
+def write_restarting_unit(machine: Machine, unit: str, commands: str) -> None:
+    machine.write(
+        f"/etc/systemd/system/{unit}.service",
+        f"[Service]\nRestart=always\nRestartSec=1h\nExecStartPre=sh -c 'echo >>/run/starts-%N'\n{commands}\n",
+    )
+
+
+@pytest.mark.parametrize("unit", ENDINGS)
+def test_a_unit_that_fails_waits_for_its_restart_as_it_would_alone(machine, unit):
+    write_restarting_unit(machine, unit, ENDINGS[unit])
+    machine.run(f"systemctl enable --now --no-block gossipd-drain@{unit}")
+    assert_waits_for_its_restart(machine, unit)
+    machine.run(f"touch /run/repaired-{unit}; systemctl restart {unit}")
+    wait_until_active(machine, unit)
+    machine.run(f"systemctl disable gossipd-drain@{unit}; systemctl stop --no-block {unit}")
+
+
+def test_an_upgrade_corrects_a_drain_that_is_already_enabled(machine):
+    write_restarting_unit(machine, "earlier", ENDINGS["before-start"])
+    machine.run(f"mkdir -p $(dirname {GENERATOR_MASK}); ln -s /dev/null {GENERATOR_MASK}")  # as in version 0.2
+    machine.run("touch /run/repaired-earlier; systemctl enable --now gossipd-drain@earlier")
+    machine.run(f"rm {GENERATOR_MASK}; /var/lib/dpkg/info/gossipd.postinst configure 0.2")
+    machine.run("rm /run/*-earlier; ! systemctl restart earlier")
+    assert_waits_for_its_restart(machine, "earlier")
+    machine.run("systemctl disable gossipd-drain@earlier; systemctl stop earlier")
+
+
+def test_a_drain_starts_with_its_unit_only_while_it_is_enabled_and_its_link_is_not_masked(machine):
+    def after(command: str) -> list[str]:
+        machine.run(f"systemctl stop app@3; {command} && systemctl start app@3 && {AWAIT_JOBS}")
+        return files(machine, "app@3")
+
+    link = "/etc/systemd/system/app@3.service.wants/gossipd-drain@app@3.service"
+    assert after("systemctl enable gossipd-drain@app@3") == ["active"]
+    assert machine.output("systemctl is-enabled gossipd-drain@app@3") == "enabled\n"
+    assert after("systemctl disable gossipd-drain@app@3") == []
+    assert machine.output("systemctl is-enabled gossipd-drain@app@3") == "disabled\n"
+    assert after("systemctl enable --runtime gossipd-drain@app@3") == ["active"]
+    machine.run(f"mkdir -p $(dirname {link}); ln -s /dev/null {link}; systemctl daemon-reload")
+    assert "gossipd" not in machine.run("systemctl show -P Wants app@3")
+    machine.run(f"rm {link}; systemctl disable --runtime gossipd-drain@app@3")
 
 
 def test_the_unit_is_not_affected_if_only_its_drain_or_gossipd_stops(machine):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.packages.conftest import API_WITH_LABELS, INSTALL
-from tests.support.booted import BASE, Machine
+from tests.support.booted import BASE, OLDEST, Machine
 from tests.support.processes import WAIT_S
 from tests.support.require import ROOT
 
@@ -27,6 +27,7 @@ SHIPPED = (
     r"etc/needrestart/conf\.d/gossipd\.conf",
     r"(usr/)?lib/systemd/system/gossipd[\w@-]*\.(service|socket|target)",
     r"usr/(bin|libexec)/gossip[\w-]+",
+    r"usr/lib/systemd/system-generators/gossipd-drain-generator",
     r"usr/lib/sysusers\.d/gossipd\.conf",
     r"usr/lib/python3/dist-packages/gossipd/(\w+/)*(\w+\.(py|html|css|js)|completion\.(bash|fish|zsh))",
     r"usr/lib/python3/dist-packages/gossipd/py\.typed",
@@ -48,9 +49,11 @@ def files(machine: Machine) -> set[str]:
     return {path for path in found.split() if not re.search("^/(root|var/(log|cache|tmp))|cgroup", path)}
 
 
-@pytest.mark.parametrize("done", STATES)
-def test_the_service_keeps_the_admins_state_until_the_package_is_removed(boot, newer, done):
-    (machine,) = boot("a")
+@pytest.mark.parametrize(
+    ("done", "system"), [*((done, BASE) for done in STATES), ("systemctl enable --now gossipd", OLDEST)]
+)
+def test_the_service_keeps_the_admins_state_until_the_package_is_removed(boot, newer, done, system):
+    (machine,) = boot("a", layers=[system])
     assert machine.output("id _gossipd").startswith("id: ")
     machine.run(INSTALL)
     assert state(machine) == ("disabled", "inactive")
