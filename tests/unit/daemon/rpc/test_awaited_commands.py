@@ -18,6 +18,7 @@ from tests.unit.daemon.rpc.test_server import Caller
 from tests.unit.daemon.test_cluster import a_cluster
 
 EVENT = {"Name": "deploy", "Payload": b"", "Coalesce": False}
+TEST_ALERT = packb({"Command": "test-alert", "Seq": 1})  # It is awaited, and ends at once without handlers.
 KEY = {"Key": "AAECAwQFBgcICQoLDA0ODw=="}
 
 
@@ -94,19 +95,20 @@ async def test_a_bug_at_the_end_of_a_query_closes_the_connection(tmp_path, monke
 
 @pytest.mark.parametrize("reads", [True, False])
 @in_virtual_time
-async def test_a_client_may_send_several_events_and_hang_up(tmp_path, reads):
+async def test_a_client_may_send_several_requests_and_hang_up(tmp_path, reads):
     async with serving(tmp_path) as (server, connect):
         events = []
         server.engine.add_listener(events.append)
         caller = await connect()
         stop = packb({"Command": "stop", "Seq": 1}) + packb({"Stop": 9})  # Its reply is ready before any event is sent.
         sock = caller.stream.socket._sock  # The daemon must not run between the next two steps.
-        sock.sendall(stop + (packb({"Command": "event", "Seq": 1}) + packb(EVENT)) * 5)
+        sock.sendall(stop + (TEST_ALERT + packb({"Command": "event", "Seq": 1}) + packb(EVENT)) * 5)
         sock.shutdown(trio.socket.SHUT_WR if reads else trio.socket.SHUT_RDWR)
         await trio.sleep(1)
         assert sum(isinstance(event, UserEvent) for event in events) == 5 and not server.clients
         if reads:
-            assert [await caller.read() for _ in range(7)] == [{"Error": "", "Seq": 1}] * 6 + [None]
+            ok = {"Error": "", "Seq": 1}
+            assert [await caller.read() for _ in range(17)] == [ok, *[ok, {"Handlers": []}, ok] * 5, None]
 
 
 @in_virtual_time
@@ -114,14 +116,14 @@ async def test_the_commands_of_many_connections_share_one_time_slice(tmp_path, m
     turns = []
     turn = 0
 
-    async def expensive(backend, command):
+    async def expensive(alerts):
         turns.append(turn)
         trio.lowlevel.current_clock().jump(SLICE_S)
 
-    monkeypatch.setattr("gossipd.daemon.rpc.backend.Backend.send_event", expensive)
+    monkeypatch.setattr("gossipd.daemon.rpc.alerts.AlertCommands.test", expensive)
     async with serving(tmp_path) as (_, connect):
         for caller in [await connect() for _ in range(20)]:
-            caller.stream.socket._sock.sendall(packb({"Command": "event", "Seq": 1}) + packb(EVENT))
+            caller.stream.socket._sock.sendall(TEST_ALERT)
         while turn < 200:
             turn += 1
             await trio.lowlevel.checkpoint()
