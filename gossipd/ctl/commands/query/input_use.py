@@ -1,14 +1,13 @@
 """Judges from the text of a script what it would do with its standard input.
 
 The script is divided into simple commands, and those that get their input from a pipe or a redirection are set aside.
-The others are looked up by name. No program's options are known here, so a word after an option may be its value or an
-operand. Where that decides whether the input is stored, the result is MAY_STORE, which causes a warning.
+The others are looked up by name. A word after a filter's option may be its value or a file. Where that decides whether
+the input is stored, the result is MAY_STORE, which causes a warning.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from enum import IntEnum
 from itertools import pairwise
 
@@ -19,24 +18,36 @@ from gossipd.model.shell_tokens import NESTING_MAX, substitutions, tokens, unquo
 _IGNORING = """: [ cd chmod chown cp date df du echo exit false for free hostname id journalctl kill ln ls mkdir mv
     pkill printf ps pwd reboot rm service set sleep systemctl test touch true uname uptime whoami""".split()
 _STORING = ("tee", "sponge")
-# The plain forms of commands that write their input to a file, and of those that turn it into output. Each pattern is
-# for the arguments, with a space before each, and with commas in place of their own spaces.
+# These programs write their input to a file if their arguments, with a space before each, match the pattern.
 _WRITERS = {
     **dict.fromkeys(_STORING, r".* (?!-|/dev/null|/dev/std).+"),
     **dict.fromkeys(("cp", "crontab", "install"), r".* (-|/dev/stdin|\S*/fd/0)( .*)?"),
     "dd": r"(?!.* if=(?!/dev/stdin)).* of=.*",
 }
-# Short options, of which each may have a small number or a separator as its value.
-_NO_FILE = r"(?> -\w [\d,:;+-]{1,3}(?!\S)| -\w\S*| -| /dev/stdin)*"
+# These programs turn their input into output, unless they have more than this number of operands.
 _FILTERS = {
-    **dict.fromkeys("base64 bzip2 cat cut dd gunzip gzip head iconv sort tail tee uniq xz zcat zstd".split(), _NO_FILE),
-    **dict.fromkeys(("awk", "grep", "jq"), r" (?!-|.*BEGIN)\S+"),  # only an expression
-    "sed": r"( -\w)* (?!-)\S+",
-    **dict.fromkeys(("envsubst", "tr"), r"(?! --).*"),  # they take no files
+    **dict.fromkeys("base64 bzip2 cat cut dd gunzip gzip head iconv sort tail tee uniq xz zcat zstd".split(), 0),
+    **dict.fromkeys(("awk", "envsubst", "grep", "jq", "sed"), 1),
+    "tr": 2,
 }
-# These programs run another command. Those of the first kind have an operand before it.
-_WRAPPERS_WITH_OPERAND = ("chroot", "flock", "su", "timeout")
-_WRAPPERS = (*_WRAPPERS_WITH_OPERAND, *SHELLS, "doas", "env", "exec", "nice", "nohup", "stdbuf", "sudo", "time")
+# With these arguments, they may need neither input nor such an operand.
+_NO_FILTER = r"awk .*BEGIN|jq .*-\w*n|grep .*-\w*[rR]|(awk|grep|sed) (.* )?-\w*[ef]\S|.* --(version|help|\S+=| )"
+_VALUE = r"-\w [\d\s,:;|+-]+"  # A number or a separator after an option is no file.
+# These programs run another command. Those of the first kind have a path before it.
+_WRAPPERS_WITH_PATH = ("chroot", "flock")
+_WRAPPERS = (
+    *_WRAPPERS_WITH_PATH,
+    "busybox",
+    "doas",
+    "env",
+    "exec",
+    "nice",
+    "nohup",
+    "stdbuf",
+    "sudo",
+    "time",
+    "timeout",
+)
 _OWN_INPUT = r"/dev/stdin|/fd/0|<&0"
 _GROUP_ENDS = {"(": ")", "{": "}", "if": "fi", "case": "esac", "for": "done", "while": "done", "until": "done"}
 
@@ -117,40 +128,42 @@ def _split(script: str) -> list[_Command]:
 def _judge(command: _Command, depth: int) -> InputUse:
     if any(re.fullmatch("cat|< */dev/stdin", text) for text in substitutions(" ".join(command.words))):
         return InputUse.STORES
-    words = [unquote(word) for word in command.words]
-    starts = list(_possible_programs(command.words))
-    for start in starts:
-        if start and words[start - 1].startswith("-") and re.search(r"[\s;&|<>]", words[start]):  # a wrapper's script
-            return find_input_use(words[start], depth + 1)
-        program = _name(words[start])
-        if program in _WRITERS or program in _FILTERS:
-            arguments = "".join(" " + re.sub(r"\s", ",", word) for word in words[start + 1 :])
-            if program in _WRITERS and re.fullmatch(_WRITERS[program], arguments):
-                return InputUse.STORES
-            if program in _FILTERS and command.is_output_kept:
-                return InputUse.STORES if re.fullmatch(_FILTERS[program], arguments) else InputUse.MAY_STORE
-            return InputUse.IGNORES if program in _IGNORING else InputUse.UNKNOWN
-    if not starts:  # A wrapper without a command may start a shell.
-        is_ignored = all(re.match(r"\w+=|(env|exec|time)$", word) for word in words)
-    else:
-        names_input = any(word == "-" or word.endswith("-stdin") for word in words[starts[0] :])
-        is_ignored = not names_input and any(_name(words[start]) in _IGNORING for start in starts)
+    path, *arguments = _without_wrappers([unquote(word) for word in command.words])
+    program = _name(path)
+    if program in (*SHELLS, "su"):
+        scripts = [text for flag, text in pairwise(arguments) if re.fullmatch(r"-\w*c", flag)]
+        return find_input_use(scripts[0], depth + 1) if scripts else InputUse.UNKNOWN
+    if program in _WRITERS and re.fullmatch(_WRITERS[program], " ".join(["", *arguments])):
+        return InputUse.STORES
+    if program in _FILTERS and command.is_output_kept:
+        return InputUse.STORES if _plainly_reads_input(program, arguments) else InputUse.MAY_STORE
+    is_ignored = program in _IGNORING and not {"-", "--stdin"}.intersection(arguments)
     return InputUse.IGNORES if is_ignored else InputUse.UNKNOWN
 
 
-def _possible_programs(words: list[str]) -> Iterator[int]:
-    """Yield the index of each word that may be the program, behind assignments and wrappers such as `sudo -u app`."""
-    has_operand = False
+def _plainly_reads_input(program: str, arguments: list[str]) -> bool:
+    """Return True if a filter names its input, or has no argument that may be a file."""
+    option = "(?!if=)" if program == "dd" else "-."
+    operands = [(before, word) for before, word in pairwise(["", *arguments]) if not re.match(option, word)]
+    files = [word for before, word in operands[_FILTERS[program] :] if not re.fullmatch(_VALUE, f"{before} {word}")]
+    reads_input = not files or files[-1] == "-" or any(re.search(_OWN_INPUT, word) for word in files)
+    return reads_input and not re.match(_NO_FILTER, " ".join([program, *arguments]))
+
+
+def _without_wrappers(words: list[str]) -> list[str]:
+    """Remove assignments and words such as `sudo -u app` or `flock FILE` from the start of a command."""
+    needs_path = False
     for index, (before, word) in enumerate(pairwise(["", *words])):
         if _name(word) in _WRAPPERS:
-            has_operand = _name(word) in _WRAPPERS_WITH_OPERAND
-        elif not re.match(r"\w+=|-", word):
-            if _name(before) not in _WRAPPERS_WITH_OPERAND:
-                yield index
-            if not before.startswith("-"):
-                if not has_operand:
-                    return
-                has_operand = False
+            needs_path = _name(word) in _WRAPPERS_WITH_PATH
+        elif word == "-c" and "flock" in map(_name, words[:index]):
+            return ["sh", *words[index:]]
+        elif not (re.match(r"\w+=|-|[\d.]+[smhd]?$", word) or before in ("-u", "-g", "-w", "--userspec")):
+            if not needs_path:
+                return words[index:]
+            needs_path = False
+    # Without a command, a wrapper may start a shell, as `sudo -s` does.
+    return [":"] if not words or "=" in words[-1] or words[-1] in _WRAPPERS else ["sh"]
 
 
 def _name(path: str) -> str:

@@ -332,7 +332,7 @@ def test_input_that_cannot_be_examined_gets_no_warning(ctl, cluster, monkeypatch
 @pytest.mark.parametrize("found", StrayInput)
 @pytest.mark.parametrize(
     ("script", "refused"),
-    [("uptime", []), ("psql", [StrayInput.CERTAIN]), ("grep -v x >f", [StrayInput.CERTAIN]), ("cat >f", StrayInput)],
+    [("uptime", []), ("psql", [StrayInput.CERTAIN]), ("grep x a >f", [StrayInput.CERTAIN]), ("cat >f", StrayInput)],
 )
 def test_stray_input_is_refused_or_pointed_out_once_and_left_unread(ctl, cluster, monkeypatch, found, script, refused):
     reader, writer = os.pipe()

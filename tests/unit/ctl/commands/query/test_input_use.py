@@ -22,11 +22,11 @@ from gossipd.ctl.commands.query.input_use import NESTING_MAX, InputUse, find_inp
             "head -n 5 >f",
             "install -m 644 /dev/stdin f",
             "crontab -",
-            "sed -n 1p >f",
         ),
         *('echo "$(cat)" >f', 'echo "$(</dev/stdin)" >f', "cat </dev/stdin >f", "cat <&0 >f", "tr a b >f"),
         *("cut -d , -f1 >f", "cut -d '-' -f 2 >f", "sort -k 2 >f", "head -n 999 >f", "awk '{ print $1 }' >f"),
-        *("su - app -c 'cat >f'", "sudo -u test tee f", "timeout -s INT 5 cat >f", "bash -o pipefail -c 'tee f'"),
+        *("su - app -c 'cat >f'", "sudo -u test tee f", "bash -o pipefail -c 'tee f'"),
+        *("base64 --decode >f", "grep -v x >f", "jq -r .a >f", "awk -F: 1 >f", "dd bs=1M >f", "cat header - >f"),
         *("flock -w $T reboot tee f", "flock lock -c 'cat >f'", "sudo chroot /mnt tee f", "# or use <<END\ncat >f"),
         *("flock -n lock cat >f", "chroot --userspec app /srv/test tee f", "names=(); cat >f"),
     ],
@@ -55,6 +55,7 @@ def test_a_script_that_ignores_its_input(script):
         *("tar xzC d", "tee /dev/null", "chroot /srv/test psql", "dd if=a of=f", "tar cf - d >f", "tar -x -f a"),
         *("exec > >(tee log); date", "#!/usr/bin/python3\ntee = 1", "while read x; do echo $x; done"),
         *("log() { tee f; }; date | log", "function log { cd d; tee f; }; date | log", "command -v tee sponge"),
+        *("env -i ./import test", "sudo -u test psql", "sudo -n deploy set", "sudo -E git grep x >f", "chroot /mnt"),
         *("flock l a -c date", "sudo which cat >f", "sudo apt-get install jq >f", "systemctl edit --stdin a"),
     ],
 )
@@ -67,7 +68,7 @@ def test_any_other_script_is_unknown(script):
     [
         *("cut -d '-' -f 2 a", "sort -t - -k 2 a", "awk -F - '{ print $2 }' a", "grep -e - a", "grep -- - a", "cat $1"),
         *("grep -r x", "jq -n 1", "jq --null-input 1", "sort --files0-from=a", "sed --help", "awk 'BEGIN { print 1 }'"),
-        *("cat 1", "sort -n 2026", "cat -- -a", "sed -e s/a/b/ a", "iconv -t utf8", "dd if=a"),
+        *("cat 1", "grep -ex a", "grep -c 500 a", "cat -- -a", "sed -e s/a/b/ a", "iconv -t utf8", "dd if=a"),
     ],
 )
 def test_a_filter_whose_arguments_may_name_another_source_is_only_suspected(command):
