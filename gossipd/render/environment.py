@@ -266,7 +266,8 @@ class Environment(jinja2.Environment):
     def compile(self, source: Any, name: Any = None, filename: Any = None, *more: Any, **options: Any) -> Any:
         """Compile a template as Jinja2 does, after rewriting it with `RangeUses` and `_MethodCalls`."""
         self.trees[filename] = self.parse(source, name, filename)  # Compiling changes a tree, so this one is separate.
-        tree = _MethodCalls().visit(RangeUses().visit(self.parse(source, name, filename)))
+        parsed = self.parse(source, name, filename)
+        tree = _MethodCalls().visit(RangeUses(parsed).visit(parsed))
         return super().compile(tree.set_environment(self), name, filename, *more, **options)
 
 

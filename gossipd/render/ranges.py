@@ -15,7 +15,7 @@ from jinja2 import nodes
 from jinja2.visitor import NodeTransformer
 
 from gossipd.render.limits import RANGE_ITEMS_MAX
-from gossipd.render.syntax import tag_name
+from gossipd.render.syntax import tag_name, tags_computed_with
 
 # Like a loop, these filters take all items. Some reserve the memory for them before the first step.
 EXHAUSTING_FILTERS = ("list", "sort", "slice", "groupby", "join", "sum", "min", "max")
@@ -119,7 +119,8 @@ class RangeUses(NodeTransformer):
     VARIABLE_FILTER = "_variable_range"  # Its arguments are the names of the tags that the bounds are computed from.
     ALL_STEPS_FILTER = "_all_steps"
 
-    def __init__(self) -> None:
+    def __init__(self, tree: nodes.Template) -> None:
+        self._tree = tree
         self._tags_by_variable: dict[str, set[str]] = {}
 
     def visit_Assign(self, assignment: nodes.Assign) -> nodes.Node:
@@ -131,8 +132,11 @@ class RangeUses(NodeTransformer):
     def visit_Call(self, call: nodes.Call) -> nodes.Node:
         self.generic_visit(call)
         is_range = isinstance(call.node, nodes.Name) and call.node.name == "range"
-        if is_range and any(name is not call.node for name in call.find_all(nodes.Name)):
-            return _filtered(call, self.VARIABLE_FILTER, *sorted(self._tags_in(call)))
+        if is_range and (variables := {name.name for name in call.find_all(nodes.Name) if name is not call.node}):
+            tags = self._tags_in(call)
+            if variables - self._tags_by_variable.keys():  # Its origin is unknown, as with the argument of a macro.
+                tags.update(tags_computed_with(self._tree, call.lineno))
+            return _filtered(call, self.VARIABLE_FILTER, *sorted(tags))
         return call
 
     def visit_For(self, loop: nodes.For) -> nodes.Node:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from shlex import quote
 
 from gossipd.base.text import to_text
-from gossipd.ctl.commands.render.safeguard import MEMBERS_SUFFIX, read_members, servers_in
+from gossipd.ctl.commands.render.safeguard import MEMBERS_SUFFIX, Safeguard, read_members, servers_in
 from gossipd.files.writer import PRIVATE_MODE, permissions_of, read_if_exists, recreate_file
 from gossipd.model.generated_files import (
     DEFAULT_MARKER,
@@ -26,7 +26,6 @@ from gossipd.model.generated_files import (
     record_path,
 )
 from gossipd.render.block import Block
-from gossipd.render.environment import Record
 from gossipd.render.managed_file import NEW_FILE_MODE, Rejected, create_copy
 
 
@@ -51,14 +50,11 @@ class Authorship:
                     "or remove the marker lines to replace the whole file"
                 )
 
-    def verify_new_block(self, text: bytes, listed: set[str], members: list[Record]) -> None:
-        """Raise Rejected if a new block would repeat what render has written elsewhere in the file.
-
-        The block's `text` was made from `members`, and has those that are `listed`.
-        """
+    def verify_new_block(self, text: bytes, safeguard: Safeguard) -> None:
+        """Raise Rejected if a new block with `text` would repeat what render has written elsewhere in the file."""
         begin, end = map(to_text, marker_lines(self.part.marker))
-        self._abandoned = self._listed_by_whole(text, members)
-        if self._abandoned & listed:
+        self._abandoned = self._listed_by_whole(text, safeguard)
+        if self._abandoned & safeguard.servers(to_text(text)):
             raise Rejected(
                 "it was rendered as a whole, so a new block would list the members twice: "
                 f"put the lines {begin!r} and {end!r} around the generated lines"
@@ -119,20 +115,21 @@ class Authorship:
 
         recreate_file(self._path, encode_record(record), PRIVATE_MODE if is_public else permissions, prepare)
 
-    def _listed_by_whole(self, text: bytes, members: list[Record]) -> set[str]:
+    def _listed_by_whole(self, text: bytes, safeguard: Safeguard) -> set[str]:
         """Return the members that the file lists because it was rendered as a whole.
 
-        After an edit, only the lines that the new `text` has too are known to be generated.
+        After an edit, or if a record is missing, only the lines that the new `text` has too count.
         """
         whole = self._record.get(WHOLE)
-        was_whole = whole or not (self._record or self._blocks())  # Earlier versions recorded only the members.
-        if not (was_whole and self._has_members_record(DEFAULT_MARKER)):
+        has_members_record = self._has_members_record(DEFAULT_MARKER)  # Earlier versions recorded nothing else.
+        if not whole and (self._record or self._blocks() or not has_members_record):
             return set()
         lines = self._before.splitlines()
-        if not whole or whole.digest != part_digest(self._before, WHOLE):
+        if not (whole and has_members_record) or whole.digest != part_digest(self._before, WHOLE):
             lines = sorted(set(lines) & set(text.splitlines()))
         former = read_members(hidden_sibling(self.part.path, MEMBERS_SUFFIX))
-        return set(servers_in(to_text(b"\n".join(lines)), "", former or members))
+        generated = to_text(b"\n".join(lines))
+        return set(servers_in(generated, "", former)) if former else safeguard.servers(generated)
 
     def _blocks(self) -> list[str]:
         """Return the markers of render's blocks in the file. Without a record, their other hidden files reveal them."""

@@ -103,7 +103,7 @@ class _Draft:
         elif before == self.text.encode():  # The file was rendered as a whole, and now becomes the block.
             self._parts = Parts(b"", before, b"")
         elif not self._parts.block:
-            self.authorship.verify_new_block(self.text.encode(), self.safeguard.servers(self.text), members)
+            self.authorship.verify_new_block(self.text.encode(), self.safeguard)
         self.left_out = bad_values | dict.fromkeys(self.selection.misnamed, "not a host name")
 
     def content(self, text: str) -> bytes:

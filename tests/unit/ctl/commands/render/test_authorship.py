@@ -86,6 +86,12 @@ def test_a_member_is_not_listed_twice_in_different_forms(render, whole, block):
     assert render(block, *WEB, "--tag", "role=web")[::2] == (1, text)
 
 
+def test_a_member_is_not_listed_twice_after_the_record_of_members_is_lost(render, file):
+    text = render(LINES)[2]
+    file.with_name(f".{file.name}.members").unlink()
+    assert render("# new\n" + LINES, "--block")[::2] == (1, text)
+
+
 def test_a_block_that_another_command_wrote_is_replaced_with_a_warning(render):
     render(NAMES, "--block")
     code, err, text = render(NAMES, "--block", "--tag", "role=web")

@@ -155,6 +155,7 @@ def test_the_check_and_the_reload_inherit_no_limit(render):
     [
         "{{ range(1, m.tags.n | int + 1) | reverse | list | first }}",
         "{% set n = m.tags.n | int %}\n{{ range(2 * n) | list | length // 2 }}",
+        "{% with n = m.tags.n | int %}{{ range(n + 1) | max }}{% endwith %}",
         "{% macro f(n) %}{% for i in range(n) %}{{ n if loop.last else '' }}{% endfor %}{% endmacro %}\n"
         "{{ f(m.tags.n | int) }}",
     ],
