@@ -37,14 +37,6 @@ class CommandError(GossipdError):
         return f"{self}: {self.detail}" if self.detail else str(self)
 
 
-class CommandFailed(CommandError):
-    """A request was accepted and has failed. `result` is what it has achieved nonetheless, or None."""
-
-    def __init__(self, text: str, result: object) -> None:
-        super().__init__(text)
-        self.result = result
-
-
 class ConfigError(GossipdError):
     """A setting cannot be used. The text names the file, the key and what was expected."""
 

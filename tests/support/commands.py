@@ -7,7 +7,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from gossipd.errors import CommandError, CommandFailed
+from gossipd.daemon.engine import FailedWithResult
+from gossipd.errors import CommandError
 
 
 class InlineTasks:
@@ -38,7 +39,7 @@ def called_back(start: Callable[..., object]) -> Any:
         yield waiting
     result, error = outcomes[0]
     if error:
-        raise CommandFailed(error, result)
+        raise FailedWithResult(error, result)
     return result
 
 

@@ -8,6 +8,7 @@ from msgpack import packb
 from gossipd.core.commands import ForceLeave, Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome, SetTags
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.coordinates import Coordinate
+from gossipd.daemon.engine import FailedWithResult
 from gossipd.daemon.rpc import connection as limits
 from gossipd.daemon.rpc.budget import Budget
 from gossipd.daemon.rpc.connection import RECORDS_MAX
@@ -15,7 +16,6 @@ from gossipd.daemon.rpc.member_filters import PATTERN_CHARS_MAX
 from gossipd.daemon.rpc.records import BodyCache, members_body
 from gossipd.daemon.rpc.streams import STREAMS_MAX
 from gossipd.daemon.slices import MEMBERS_PER_SLICE
-from gossipd.errors import CommandFailed
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend, a_member
 
 MEMBERS = {"Command": "members", "Seq": 1}
@@ -512,7 +512,7 @@ def test_each_reading_command_replies_with_its_own_part_of_the_daemons_state():
 @pytest.mark.parametrize("chosen", ["replay", "own_client", "confirm"])
 def test_each_option_of_a_join_reaches_the_backend(chosen):
     async def join(addresses, replay, own_client, confirm):
-        raise CommandFailed(repr({"replay": replay, "own_client": own_client, "confirm": confirm}), len(addresses))
+        raise FailedWithResult(repr({"replay": replay, "own_client": own_client, "confirm": confirm}), len(addresses))
 
     options = {name: name == chosen for name in ("replay", "own_client", "confirm")}
     client = Client(view="gossipd" if options["own_client"] else "")

@@ -12,6 +12,7 @@ import trio
 
 from gossipd.daemon.handlers.launch import subreaper
 from tests.support.processes import WAIT_S
+from tests.support.require import need
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.handlers.launch.test_process import run
 from tests.unit.daemon.handlers.support import alive, until_exists
@@ -70,7 +71,7 @@ async def test_only_the_latest_subreapers_stay_and_they_end_with_their_jobs(go, 
     assert os.listdir("/proc/self/fd") == descriptors
 
 
-@pytest.mark.skipif(Path("/bin/sh").resolve().name != "dash", reason="PPID is read-only in other shells")
 @in_real_time
 async def test_dash_gets_the_id_of_this_process():
+    need(Path("/bin/sh").resolve().name == "dash", "$PPID in inline scripts: /bin/sh is not dash")
     assert int((await run("# comment\necho $PPID")).output) == os.getpid()
