@@ -56,4 +56,4 @@ def test_a_target_that_runs_out_of_time_is_reported_as_such(tmp_path):
     (tmp_path / "timeout").write_text('#!/bin/sh\nshift\n"$@" || exit 124\n')
     (tmp_path / "timeout").chmod(0o755)
     status, lines, calls = run_ci(tmp_path, {"test.fails": ""})
-    assert (status, calls, lines[-1]) == (1, TARGETS, "== make test: stopped after 25 minutes")
+    assert (status, calls, lines[-1]) == (1, TARGETS, "== make test: stopped after 45 minutes")
