@@ -399,6 +399,17 @@ async def test_parallel_guesses_of_the_key_are_all_rejected_late(tmp_path):
 
 
 @with_unix_sockets
+async def test_the_delay_of_a_wrong_key_does_not_start_again_when_the_client_is_flushed(tmp_path):
+    async with a_daemon(tmp_path, auth_key="secret") as daemon:
+        caller = await daemon.caller()
+        await caller.send("auth", {"AuthKey": "wrong"})
+        await advance(WRONG_KEY_S / 2)
+        daemon.server.schedule_flush(*daemon.server.clients)
+        assert (await caller.read())["Error"] == "Invalid authentication token"
+        assert trio.current_time() == WRONG_KEY_S
+
+
+@with_unix_sockets
 async def test_the_delay_of_a_wrong_key_counts_the_keys_that_still_wait(tmp_path):
     async with a_daemon(tmp_path) as daemon:
         delay = daemon.server.wrong_key_delay
