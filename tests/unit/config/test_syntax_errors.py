@@ -60,7 +60,7 @@ def test_in_toml(tmp_path, line, cause):
 def test_an_unclosed_inline_table_is_reported_where_the_parser_stops(tmp_path):
     output = error_for(tmp_path / "x.toml", '[node]\r\n  tags = { role = "web"\r\n[join]\r\n')
     assert output == (
-        "3: [join]: Unclosed inline table"
+        "3: Unclosed inline table"
         if parser_accepts("a = {\n}")
         else '2: tags = { role = "web": { and } must be on the same line'
     )
