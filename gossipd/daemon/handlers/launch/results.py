@@ -123,11 +123,11 @@ class KeptResults:
         """The tokens of the stored queries, oldest first."""
         return [*self._queries]
 
-    def add_run(self, token: bytes, source: Source | None = None) -> Callable[[ProcessResult], None]:
+    def add_run(self, token: bytes, source: Source) -> Callable[[ProcessResult], None]:
         """Register one more script for the query `token`, and return the function that stores its result."""
         if len(self._queries) >= KEPT_QUERIES_MAX and token not in self._queries:
             del self._queries[next(iter(self._queries))]
-        run = _KeptRun(source or Source())
+        run = _KeptRun(source)
         self._queries.setdefault(token, []).append(run)
         return partial(self._store, run)
 

@@ -17,7 +17,7 @@ from gossipd.daemon.handlers.dispatch import dispatcher as dispatcher_module
 from gossipd.daemon.handlers.dispatch.dispatcher import BODIES_BYTES_MAX
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, ProcessResult
-from gossipd.daemon.handlers.launch.results import HELD_OUTPUT_BYTES_MAX, KEPT_QUERIES_MAX, KeptResults
+from gossipd.daemon.handlers.launch.results import HELD_OUTPUT_BYTES_MAX, KEPT_QUERIES_MAX, KeptResults, Source
 from gossipd.daemon.handlers.service import server as service
 from gossipd.daemon.handlers.service.protocol import REPLY_BYTES_MAX, RESULT, Request, decode_reply, receive_message
 from tests.support.processes import ROOT
@@ -272,7 +272,7 @@ async def test_the_service_cuts_the_oldest_unreported_outputs_beyond_a_limit():
     kept = KeptResults()
     result = ProcessResult(0, b"x" * RESULT_BYTES_MAX, 1.0, False, left_out=5)
     for number in range(KEPT_QUERIES_MAX):
-        kept.add_run(b"%d" % number)(result)
+        kept.add_run(b"%d" % number, Source())(result)
     results = [each for token in kept.tokens if (each := await kept.wait(token))]
     whole = HELD_OUTPUT_BYTES_MAX // RESULT_BYTES_MAX
     sizes = [OUTPUT_BYTES_MAX] * (KEPT_QUERIES_MAX - whole) + [RESULT_BYTES_MAX] * whole

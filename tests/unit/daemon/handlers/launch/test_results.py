@@ -44,17 +44,17 @@ def test_a_refusal_counts_only_if_no_other_handler_has_run_its_script():
 def test_only_a_new_query_displaces_the_oldest_one():
     kept, tokens = KeptResults(), [b"%d" % number for number in range(KEPT_QUERIES_MAX)]
     for token in (*tokens, tokens[5]):
-        kept.add_run(token)
+        kept.add_run(token, Source())
     assert kept.tokens == tokens
-    kept.add_run(b"new")
+    kept.add_run(b"new", Source())
     assert kept.tokens == [*tokens[1:], b"new"]
 
 
 @in_virtual_time
 async def test_a_result_is_available_from_the_end_of_the_last_script_until_it_is_dropped():
     kept = KeptResults()
-    first, second = kept.add_run(b"q"), kept.add_run(b"q")
-    kept.add_run(b"other")
+    first, second = kept.add_run(b"q", Source()), kept.add_run(b"q", Source())
+    kept.add_run(b"other", Source())
     second(ended(2))
     with trio.move_on_after(5) as scope:
         await kept.wait(b"q")
@@ -70,7 +70,7 @@ async def test_a_result_is_available_from_the_end_of_the_last_script_until_it_is
 async def test_the_newest_outputs_that_fit_stay_whole_while_another_script_still_runs(monkeypatch):
     monkeypatch.setattr(results_module, "HELD_OUTPUT_BYTES_MAX", 20_000)
     kept, tokens = KeptResults(), [b"old", b"newer", b"newest"]
-    kept.add_run(b"running")
+    kept.add_run(b"running", Source())
     for token in tokens:
-        kept.add_run(token)(ended(0, bytes(10_000)))
+        kept.add_run(token, Source())(ended(0, bytes(10_000)))
     assert [len((await kept.wait(token)).output) for token in tokens] == [OUTPUT_BYTES_MAX, 10_000, 10_000]

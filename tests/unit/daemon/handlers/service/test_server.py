@@ -36,7 +36,7 @@ from gossipd.daemon.handlers.launch import user as users
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult, not_run
-from gossipd.daemon.handlers.launch.results import KEPT_QUERIES_MAX, KeptResults
+from gossipd.daemon.handlers.launch.results import KEPT_QUERIES_MAX, KeptResults, Source
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import lookup, protocol
 from gossipd.daemon.handlers.service import server as service
@@ -258,9 +258,9 @@ async def test_the_next_daemon_reports_how_the_scripts_of_a_query_ended(tmp_path
 async def test_a_limited_number_of_results_is_kept_until_they_are_reported():
     kept = KeptResults()
     for number in range(KEPT_QUERIES_MAX + 1):
-        kept.add_run(b"%d" % number)
+        kept.add_run(b"%d" % number, Source())
     assert len(kept.tokens) == KEPT_QUERIES_MAX and kept.tokens[0] == b"1"
-    kept.add_run(b"1")(not_run("the first"))
+    kept.add_run(b"1", Source())(not_run("the first"))
     with trio.move_on_after(100) as scope:
         await kept.wait(b"1")
     assert scope.cancelled_caught, "the query's other script is still running"
