@@ -12,7 +12,7 @@ from gossipd.ctl.cli.payload import read_payload
 from gossipd.ctl.commands.query.input_use import InputUse, find_input_use
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.signed_or_rolling import SignedOrRollingQuery
-from gossipd.ctl.commands.query.stray_input import StrayInput, find_stray_input, has_piped_data, is_input_pending
+from gossipd.ctl.commands.query.stray_input import StrayInput, find_stray_input, has_piped_data
 from gossipd.ctl.text.output import warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, find_script_error
@@ -49,12 +49,12 @@ def run(arguments: Arguments) -> int:
 def _guard_standard_input(arguments: Arguments, script: bytes) -> bool:
     """Raise UsageError if the script would miss its standard input. If it only might, warn and return True."""
     stray = find_stray_input()
-    if stray is StrayInput.NONE and not is_input_pending():
+    if stray is StrayInput.NONE:
         return False
     use = find_input_use(to_text(script))
-    if use is InputUse.STORES or (stray is StrayInput.CERTAIN and use is not InputUse.IGNORES):
+    if use is InputUse.STORES or (use is InputUse.UNKNOWN and stray is StrayInput.CERTAIN):
         raise UsageError(f"exec: unlike with ssh, the command would not get standard input; {INPUT_ADVICE}")
-    if stray is StrayInput.NONE and use is not InputUse.MAY_STORE:
+    if stray is StrayInput.UNLIKELY:
         return False
     arguments.warn(f"unlike with ssh, the command does not get standard input; {INPUT_ADVICE}")
     return True

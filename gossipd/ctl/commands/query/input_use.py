@@ -1,14 +1,15 @@
 """Judges from the text of a script what it would do with its standard input.
 
 The script is divided into simple commands, and those that get their input from a pipe or a redirection are set aside.
-The others are looked up by name. A word after a filter's option may be its value or a file. Where that decides whether
-the input is stored, the result is MAY_STORE, which causes a warning.
+The others are looked up by name. This recognizes only plain cases, and everything else is UNKNOWN.
 """
 
 from __future__ import annotations
 
 import re
+import string
 from enum import IntEnum
+from getopt import GetoptError, gnu_getopt
 from itertools import pairwise
 
 from gossipd.model.shell import SHELLS, interpreter_of
@@ -23,16 +24,26 @@ _WRITERS = {
     **dict.fromkeys(_STORING, r".* (?!-|/dev/null|/dev/std).+"),
     **dict.fromkeys(("cp", "crontab", "install"), r".* (-|/dev/stdin|\S*/fd/0)( .*)?"),
     "dd": r"(?!.* if=(?!/dev/stdin)).* of=.*",
+    "tar": r"(?= -?\w*x)( [^f ]+( (?!-\w*f|--file)\S+)*|.* -( .*)?)",
 }
-# These programs turn their input into output, unless they have more than this number of operands.
+# These programs turn their input into output, unless they are given a file. Each has its options that take a value, as
+# getopt writes them, and the number of operands that precede the files.
 _FILTERS = {
-    **dict.fromkeys("base64 bzip2 cat cut dd gunzip gzip head iconv sort tail tee uniq xz zcat zstd".split(), 0),
-    **dict.fromkeys(("awk", "envsubst", "grep", "jq", "sed"), 1),
-    "tr": 2,
+    **dict.fromkeys("bzip2 cat gunzip gzip tee uniq xz zcat zstd".split(), ("", 0)),
+    **dict.fromkeys(("dd", "envsubst", "tr"), ("", None)),  # No operand is a file.
+    **dict.fromkeys(("head", "tail"), ("c:n:", 0)),
+    "awk": ("F:f:v:", 1),
+    "base64": ("w:", 0),
+    "cut": ("b:c:d:f:", 0),
+    "grep": ("A:B:C:e:f:m:", 1),
+    "iconv": ("f:t:", 0),
+    "jq": ("f:", 1),
+    "sed": ("e:f:", 1),
+    "sort": ("k:t:", 0),
 }
-# With these arguments, they may need neither input nor such an operand.
-_NO_FILTER = r"awk .*BEGIN|jq .*-\w*n|grep .*-\w*[rR]|(awk|grep|sed) (.* )?-\w*[ef]\S|.* --(version|help|\S+=| )"
-_VALUE = r"-\w [\d\s,:;|+-]+"  # A number or a separator after an option is no file.
+_FLAGS = string.printable.replace(":", "")  # Any other option counts as one without a value.
+# With these arguments, a filter may need no input, whatever its operands are.
+_NO_FILTER = r"awk .*BEGIN|dd .*if=(?!/dev/stdin)|jq .*-\w*n|grep .*-\w*[rR]|.* --(help|version|files0|[\w-]+ - .)"
 # These programs run another command. Those of the first kind have a path before it.
 _WRAPPERS_WITH_PATH = ("chroot", "flock")
 _WRAPPERS = (
@@ -57,8 +68,7 @@ class InputUse(IntEnum):
 
     IGNORES = 0
     UNKNOWN = 1
-    MAY_STORE = 2
-    STORES = 3
+    STORES = 2
 
 
 class _Command:
@@ -135,18 +145,23 @@ def _judge(command: _Command, depth: int) -> InputUse:
         return find_input_use(scripts[0], depth + 1) if scripts else InputUse.UNKNOWN
     if program in _WRITERS and re.fullmatch(_WRITERS[program], " ".join(["", *arguments])):
         return InputUse.STORES
-    if program in _FILTERS and command.is_output_kept:
-        return InputUse.STORES if _plainly_reads_input(program, arguments) else InputUse.MAY_STORE
+    if program in _FILTERS and command.is_output_kept and _reads_input(program, arguments):
+        return InputUse.STORES
     is_ignored = program in _IGNORING and not {"-", "--stdin"}.intersection(arguments)
     return InputUse.IGNORES if is_ignored else InputUse.UNKNOWN
 
 
-def _plainly_reads_input(program: str, arguments: list[str]) -> bool:
-    """Return True if a filter names its input, or has no argument that may be a file."""
-    option = "(?!if=)" if program == "dd" else "-."
-    operands = [(before, word) for before, word in pairwise(["", *arguments]) if not re.match(option, word)]
-    files = [word for before, word in operands[_FILTERS[program] :] if not re.fullmatch(_VALUE, f"{before} {word}")]
-    reads_input = not files or files[-1] == "-" or any(re.search(_OWN_INPUT, word) for word in files)
+def _reads_input(program: str, arguments: list[str]) -> bool:
+    """Return True if a filter names its input, or no file."""
+    with_value, first_file = _FILTERS[program]
+    try:
+        options, operands = gnu_getopt([word for word in arguments if not re.match("--.", word)], with_value + _FLAGS)
+    except GetoptError:
+        return False
+    if first_file and any(re.match("--?[ef]|--regexp", word) for word in [*dict(options), *arguments]):
+        first_file = 0  # An option gives the expression.
+    files = [] if first_file is None else operands[first_file:]
+    reads_input = not files or any(word == "-" or re.search(_OWN_INPUT, word) for word in files)
     return reads_input and not re.match(_NO_FILTER, " ".join([program, *arguments]))
 
 

@@ -30,7 +30,8 @@ ANCESTORS_MAX = 32  # how many processes above this one are examined
 class StrayInput(Enum):
     """Whether standard input has data that is meant for the command."""
 
-    NONE = auto()
+    NONE = auto()  # It is a terminal, or has ended.
+    UNLIKELY = auto()  # It is the rest of a loop's file, or an empty pipe that the caller has left open.
     POSSIBLE = auto()
     CERTAIN = auto()
 
@@ -40,7 +41,9 @@ def find_stray_input() -> StrayInput:
     try:
         descriptor = sys.stdin.fileno()
         mode = os.fstat(descriptor).st_mode
-        if stat.S_ISREG(mode) and os.lseek(descriptor, 0, os.SEEK_CUR) == 0 and os.pread(descriptor, 1, 0):
+        if stat.S_ISREG(mode) and os.pread(descriptor, 1, offset := os.lseek(descriptor, 0, os.SEEK_CUR)):
+            if offset:
+                return StrayInput.UNLIKELY
             is_direct, _ = _trace_input(descriptor)
             return StrayInput.CERTAIN if is_direct else StrayInput.POSSIBLE
         if stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode):
@@ -48,18 +51,6 @@ def find_stray_input() -> StrayInput:
     except (AttributeError, OSError, ValueError):
         pass  # it is closed, or not open for reading
     return StrayInput.NONE
-
-
-def is_input_pending() -> bool:
-    """Return True if standard input is a file, pipe or socket whose end has not been reached."""
-    with suppress(AttributeError, OSError, ValueError):
-        descriptor = sys.stdin.fileno()
-        mode = os.fstat(descriptor).st_mode
-        if stat.S_ISREG(mode):
-            return bool(os.pread(descriptor, 1, os.lseek(descriptor, 0, os.SEEK_CUR)))
-        if stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode):
-            return not select.select([descriptor], [], [], 0)[0] or has_piped_data()
-    return False
 
 
 def has_piped_data() -> bool:
@@ -78,8 +69,10 @@ def _examine_pipe(descriptor: int) -> StrayInput:
         is_ready = select.select([descriptor], [], [], PIPELINE_WAIT_S if is_pipeline else CALLER_WAIT_S)[0]
     if has_piped_data():
         return StrayInput.CERTAIN if is_direct else StrayInput.POSSIBLE
-    if is_ready or is_from_caller:  # it has ended without data, or is idle
+    if is_ready:  # it has ended without data
         return StrayInput.NONE
+    if is_from_caller:
+        return StrayInput.UNLIKELY
     return StrayInput.CERTAIN if is_pipeline and not _is_only_held_open(descriptor) else StrayInput.POSSIBLE
 
 

@@ -329,7 +329,7 @@ def test_input_that_cannot_be_examined_gets_no_warning(ctl, cluster, monkeypatch
         assert ctl("exec", "--", "true")[::2] == (0, "")
 
 
-@pytest.mark.parametrize("found", StrayInput)
+@pytest.mark.parametrize("found", [StrayInput.POSSIBLE, StrayInput.CERTAIN])
 @pytest.mark.parametrize(
     ("script", "refused"),
     [("uptime", []), ("psql", [StrayInput.CERTAIN]), ("grep x a >f", [StrayInput.CERTAIN]), ("cat >f", StrayInput)],
@@ -347,13 +347,13 @@ def test_stray_input_is_refused_or_pointed_out_once_and_left_unread(ctl, cluster
 
 
 @pytest.mark.parametrize(
-    ("script", "code", "messages"), [("cut -d '-' -f 2 FILE >OUT", 0, 1), ("./deploy >log", 0, 0), ("cat >f", 2, 1)]
+    ("script", "code", "messages"), [("cut -d '-' -f 2 FILE >OUT", 0, 0), ("./deploy >log", 0, 0), ("cat >f", 2, 1)]
 )
 def test_an_empty_open_pipe_stops_only_a_command_that_plainly_stores_it(
     ctl, cluster, monkeypatch, script, code, messages
 ):
     reader, writer = os.pipe()
-    monkeypatch.setattr("gossipd.ctl.commands.query.exec.find_stray_input", lambda: StrayInput.NONE)
+    monkeypatch.setattr("gossipd.ctl.commands.query.exec.find_stray_input", lambda: StrayInput.UNLIKELY)
     with open(reader) as stdin, open(writer, "w"):
         monkeypatch.setattr(sys, "stdin", stdin)
         status, _, err = ctl("exec", "--", script)

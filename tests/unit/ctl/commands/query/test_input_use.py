@@ -16,13 +16,9 @@ from gossipd.ctl.commands.query.input_use import NESTING_MAX, InputUse, find_inp
         *("tee f", "sudo -u app tee -a f >/dev/null", "cat | gzip | sudo tee f", "A=1 timeout 5 dd of=f bs=1M"),
         *("cd d && cat >f; reload", "false || cat >f", "(umask 77; cat >f)", "{ date; cat; } >f", "bash -ec 'cat >f'"),
         *("if true; then cat >f; fi", "#!/bin/sh\n# it's new\ncat >f", "cat >a <<E\nit's\nE\ncat >f"),
-        *(
-            "sed 's/a/b/' >f",
-            "base64 -d >f",
-            "head -n 5 >f",
-            "install -m 644 /dev/stdin f",
-            "crontab -",
-        ),
+        *("sed 's/a/b/' >f", "base64 -d >f", "head -n 5 >f", "install -m 644 /dev/stdin f", "crontab -", "tar xzC d"),
+        *("sed -e s/a/b/ -e s/c/d/ >f", "iconv -t utf8 >f", "awk -F : 1 >f", "cat - footer >f", "tar -xf - -C d"),
+        *("grep -ve x >f", "cut --delimiter=, -f1 >f", "tr a -_ >f", "dd if=/dev/stdin >f", "gzip --stdout - >f"),
         *('echo "$(cat)" >f', 'echo "$(</dev/stdin)" >f', "cat </dev/stdin >f", "cat <&0 >f", "tr a b >f"),
         *("cut -d , -f1 >f", "cut -d '-' -f 2 >f", "sort -k 2 >f", "head -n 999 >f", "awk '{ print $1 }' >f"),
         *("su - app -c 'cat >f'", "sudo -u test tee f", "bash -o pipefail -c 'tee f'"),
@@ -52,7 +48,7 @@ def test_a_script_that_ignores_its_input(script):
     "script",
     [
         *("./deploy", "date; psql", "sh", "sudo -s", "cat", "cat >/dev/null", "cat | wc -c", "echo $(head -1) >f"),
-        *("tar xzC d", "tee /dev/null", "chroot /srv/test psql", "dd if=a of=f", "tar cf - d >f", "tar -x -f a"),
+        *("tar xzf a", "tee /dev/null", "chroot /srv/test psql", "dd if=a of=f", "tar cf - d >f", "tar -x -f a"),
         *("exec > >(tee log); date", "#!/usr/bin/python3\ntee = 1", "while read x; do echo $x; done"),
         *("log() { tee f; }; date | log", "function log { cd d; tee f; }; date | log", "command -v tee sponge"),
         *("env -i ./import test", "sudo -u test psql", "sudo -n deploy set", "sudo -E git grep x >f", "chroot /mnt"),
@@ -68,11 +64,12 @@ def test_any_other_script_is_unknown(script):
     [
         *("cut -d '-' -f 2 a", "sort -t - -k 2 a", "awk -F - '{ print $2 }' a", "grep -e - a", "grep -- - a", "cat $1"),
         *("grep -r x", "jq -n 1", "jq --null-input 1", "sort --files0-from=a", "sed --help", "awk 'BEGIN { print 1 }'"),
-        *("cat 1", "grep -ex a", "grep -c 500 a", "cat -- -a", "sed -e s/a/b/ a", "iconv -t utf8", "dd if=a"),
+        *("cat 1", "grep -ex a", "grep -c 500 a", "cat -- -a", "sed -e s/a/b/ a", "sort -n 12", "dd if=a"),
+        *("grep -vex a", "grep --regexp=x a", "cut --delimiter - -f 2 a", "cut -df -f 1 a", "cut -d", "sort -u a"),
     ],
 )
-def test_a_filter_whose_arguments_may_name_another_source_is_only_suspected(command):
-    assert find_input_use(f"{command} >f") is InputUse.MAY_STORE
+def test_a_filter_whose_arguments_may_name_another_source_is_unknown(command):
+    assert find_input_use(f"{command} >f") is InputUse.UNKNOWN
 
 
 def test_nested_shells_are_examined_up_to_a_limit():

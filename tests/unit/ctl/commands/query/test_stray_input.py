@@ -52,7 +52,7 @@ def directory(tmp_path, monkeypatch):
         ("true | ./ctl exec", "NONE"),
         ("cat list | ./wrapper x", "POSSIBLE"),
         ("until_file done | ./ctl idle", "CERTAIN"),
-        ("while read x; do ./ctl; done <list", "NONE NONE"),
+        ("while read x; do ./ctl; done <list", "UNLIKELY NONE"),
         ("cat list | while read x; do timeout 60 ./ctl $x; done", "POSSIBLE NONE"),
     ],
 )
@@ -61,9 +61,9 @@ def test_only_input_that_is_meant_for_the_command_is_certain(shell, line, found)
 
 
 @pytest.mark.parametrize("program", ["./ctl", "./wrapper"])
-def test_a_pipe_that_the_caller_leaves_open_is_no_input(program):
+def test_a_pipe_that_the_caller_leaves_open_is_unlikely_to_be_input(program):
     with subprocess.Popen([program, "idle"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
-        assert process.stdout.read() == b"NONE\n"
+        assert process.stdout.read() == b"UNLIKELY\n"
 
 
 @pytest.mark.parametrize("command", ["sleep 600", "tail -f /dev/null"])
