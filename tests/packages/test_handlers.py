@@ -37,7 +37,7 @@ user = "root"
 
 [[handler]]
 on = ["member-leave"]
-run = "echo x >>/root/left"
+run = "test ! -e /run/slow || sleep 3; echo x >>/root/left"
 user = "root"
 
 [[handler]]
@@ -117,6 +117,7 @@ def test_a_handler_runs_when_its_own_machine_is_switched_off(machine: Machine):
     machine.run("systemctl stop gossipd-handlers.service")  # the service also exits by itself when idle
     # This stands for a separate /var, which the shutdown is going to unmount.
     machine.run("mkdir -p /var/lib/gossipd-handlers && mount -t tmpfs none /var/lib/gossipd-handlers")
+    machine.run("touch /run/slow")  # The rest of the shutdown takes less time than the script.
     machine.power_off()
     machine.boot()
     assert machine.run("cat /root/left") == "x\n"

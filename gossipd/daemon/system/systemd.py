@@ -21,7 +21,7 @@ import trio
 from gossipd.daemon.log.output import escape_unprintable
 
 STATUS_INTERVAL_S = 1.0  # The status line is checked for changes this often.
-STOP_EXTRA_S = 10.0  # After the leave timeout, the daemon has this long to finish handlers, clients and files.
+STOP_EXTRA_S = 20.0  # After the leave timeout, the daemon has this long to finish handlers, clients and files.
 TIMER_LATE_MAX_S = 5.0  # If a protocol timer is overdue by more than this, the daemon counts as hung.
 KEEPALIVES_PER_TIMEOUT = 4  # The watchdog is notified this many times within its timeout.
 FIRST_DESCRIPTOR = 3  # The descriptors that systemd passes start at this number (see sd_listen_fds(3)).

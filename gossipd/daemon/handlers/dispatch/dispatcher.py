@@ -54,6 +54,8 @@ EVENTS_MAX = 2048
 BODIES_BYTES_MAX = 32 << 20
 # When the daemon stops, running and queued scripts have this long to finish.
 STOP_GRACE_S = 2.0
+# When the machine shuts down, the daemon first waits this long for the handler service, which may have to start.
+SHUTDOWN_WAIT_S = 10.0
 # After this fraction of a query's time limit, a running script no longer holds back the response of a later handler.
 ORDERED_WAIT_FRACTION = 0.75
 
@@ -405,16 +407,19 @@ class Dispatcher:
 
     # Stopping
 
-    async def close(self) -> None:
+    async def close(self, is_shutdown: bool = False) -> None:
         """Stop accepting events, and wait for the running and queued scripts.
 
         After STOP_GRACE_S, queued runs are dropped and child processes receive SIGTERM, then SIGKILL. Scripts in the
-        handler service are neither awaited nor killed.
+        handler service are not killed, and are awaited only before a shutdown, which would cut them short.
         """
         self._standby.stop()
         self._closing.set()
         self._update_reconcilers()
         self.alerters.replace(())
+        if is_shutdown and self._launcher.outlives_daemon:
+            with trio.move_on_after(SHUTDOWN_WAIT_S):
+                await self._closed.wait()
         self._executor.stop()
         self._tasks.cancel_scope.deadline = trio.current_time() + STOP_GRACE_S
         await self._closed.wait()

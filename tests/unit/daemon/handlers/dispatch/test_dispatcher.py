@@ -16,7 +16,7 @@ from gossipd.core.commands import Command, Decline, Report, Respond, ScriptResul
 from gossipd.core.effects import Reply
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE, MemberEvent
 from gossipd.daemon.handlers.dispatch import dispatcher as dispatcher_module
-from gossipd.daemon.handlers.dispatch.dispatcher import EVENTS_MAX, STOP_GRACE_S
+from gossipd.daemon.handlers.dispatch.dispatcher import EVENTS_MAX, SHUTDOWN_WAIT_S, STOP_GRACE_S
 from gossipd.daemon.handlers.dispatch.executor import CHILDREN_MAX
 from gossipd.daemon.handlers.launch import process
 from gossipd.daemon.handlers.launch.log_text import SCRIPT_CHARACTERS_MAX, abbreviate
@@ -617,6 +617,20 @@ async def test_a_stop_hands_running_and_queued_scripts_to_the_service_without_wa
     assert trio.current_time() == 1 and launcher.starts() == [0, 1]
     assert logged(caplog) == ["handler runs continue in gossipd-handlers.service count=2"]
     assert commands == [Report(b"t")] and not launcher.discarded
+
+
+@pytest.mark.parametrize(
+    ("has_service", "timeout_s", "ends_at", "starts"),
+    [(True, 3.0, 6.0, [0, 3]), (True, 60.0, SHUTDOWN_WAIT_S, [0, SHUTDOWN_WAIT_S]), (False, 60.0, STOP_GRACE_S, [0])],
+)
+@in_virtual_time
+async def test_a_shutdown_waits_a_limited_time_for_the_service(has_service, timeout_s, ends_at, starts):
+    engine, launcher = an_engine(), FakeLauncher(x=HUNG)
+    launcher.outlives_daemon = has_service
+    async with running(engine, table("x", timeout_s=timeout_s), launcher=launcher) as dispatcher:
+        emit(engine, user("a"), user("b"))
+        await dispatcher.close(is_shutdown=True)
+        assert (trio.current_time(), launcher.starts()) == (ends_at, starts)
 
 
 @in_virtual_time
