@@ -18,6 +18,12 @@ WHAT = "packages and service on machines that boot"
 INSTALL = "apt-get install -y /root/gossipd_*.deb /root/python3-gossipd_*.deb"
 API_WITH_LABELS = '[api]\n[[service]]\nname = "web"\nport = 7946\nlabels = ["traefik.enable=true"]\n'
 """Settings that start the API. The service uses the daemon's own port, so that it needs no server."""
+TOLERATES_SLOW_RESTARTS = "[swim]\nsuspicion_mult = 60\n"
+"""Settings for tests that expect no member event from a restart, but do not run alone.
+
+A start takes over a second of CPU time, so beside other tests it can miss the 6 s that members wait by default.
+test_service.py tests that deadline. A stop instead of a restart still causes an event at once.
+"""
 
 
 def built_packages() -> list[Path]:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import gossipd
-from tests.packages.conftest import invocation, wait_until_whole
+from tests.packages.conftest import TOLERATES_SLOW_RESTARTS, invocation, wait_until_whole
 from tests.packages.test_service import MEMBER_EVENTS
 from tests.support.booted import BASE, Booted, Machine
 from tests.support.processes import Watch
@@ -108,6 +108,7 @@ def cluster(packages: dict[str, list[Path]]) -> Iterator[Booted]:
             assert machine.output("systemctl is-enabled gossipd gossipd-resolved serf").split() == ["disabled"] * 3
             assert machine.output("systemctl is-active gossipd serf").split() == ["inactive", "inactive"]
             machine.write("/etc/gossipd/cluster.toml", '[join]\nseeds = ["10.47.0.1", "10.47.0.2"]\n')
+            machine.write("/etc/gossipd/swim.toml", TOLERATES_SLOW_RESTARTS)
             machine.run("systemctl enable --now gossipd")
         wait_until_whole(network)
         yield network
@@ -133,6 +134,7 @@ def test_an_upgrade_causes_no_event_and_removing_the_package_stops_the_service(c
     assert main_pid(web1) != before
     wait_until_whole(cluster)
     assert watch.told() == []
+    assert "Failed with result" not in web1.run("journalctl -u gossipd")
     assert NEWER in web1.run("gossipctl --version") and NEWER in web1.run("gossipctl info")
     assert web1.run("systemctl is-enabled gossipd gossipd-resolved").split() == ["enabled", "enabled"]
     assert invocation(web1, "gossipd-drain@nginx") == drain
