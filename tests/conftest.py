@@ -38,10 +38,13 @@ FIRST = (
     "tests/interop/",
     "tests/packages/test_commands.py",
     "tests/packages/test_pages.py",
+    "tests/packages/test_resolvers.py",
+    "tests/packages/test_readme.py",
+    "tests/packages/test_packages.py",
     "tests/processes/",
     "tests/sim/",
 )
-"""The long tests, which start early. They are spread over all workers unless they share a fixture."""
+"""The long tests, which start early and in this order. They are spread over all workers unless they share a fixture."""
 FILES_BETWEEN = 3
 """This many other files run between two of those, so that the workers do not all wait for processes at once."""
 
@@ -72,7 +75,7 @@ def pytest_collection_modifyitems(items: list[Any]) -> None:
         if item.get_closest_marker("slow") and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(SLOW_LIMIT_S))
     items.sort(key=lambda item: not _shares_fixture(item))
-    long = _positions([item for item in items if item.nodeid.startswith(FIRST)], FILES_BETWEEN)
+    long = _positions([item for path in FIRST for item in items if item.nodeid.startswith(path)], FILES_BETWEEN)
     others = _positions([item for item in items if not item.nodeid.startswith(FIRST)], 1)
     items[:] = [item for _, item in sorted(long + others, key=lambda pair: pair[0])]
     items.sort(key=runs_alone)
