@@ -41,9 +41,9 @@ _FILTERS = {
     "sed": ("e:f:", 1),
     "sort": ("k:t:", 0),
 }
-_FLAGS = string.printable.replace(":", "")  # Any other option counts as one without a value.
+_FLAGS = string.printable.replace(":", "")  # Any other option, short or long, counts as one without a value.
 # With these arguments, a filter may need no input, whatever its operands are.
-_NO_FILTER = r"awk .*BEGIN|dd .*if=(?!/dev/stdin)|jq .*-\w*n|grep .*-\w*[rR]|.* --(help|version|files0|[\w-]+ - .)"
+_NO_FILTER = r"awk .*BEGIN|dd .*if=(?!/dev/stdin)|jq.* --?\w*n|grep.* --?\w*[rR]|.* --(help|version|files0|[\w-]+ - .)"
 # These programs run another command. Those of the first kind have a path before it.
 _WRAPPERS_WITH_PATH = ("chroot", "flock")
 _WRAPPERS = (
@@ -155,10 +155,12 @@ def _reads_input(program: str, arguments: list[str]) -> bool:
     """Return True if a filter names its input, or no file."""
     with_value, first_file = _FILTERS[program]
     try:
-        options, operands = gnu_getopt([word for word in arguments if not re.match("--.", word)], with_value + _FLAGS)
+        options, operands = gnu_getopt([re.sub("(?s)^--.+", "-?", word) for word in arguments], with_value + _FLAGS)
     except GetoptError:
         return False
-    if first_file and any(re.match("--?[ef]|--regexp", word) for word in [*dict(options), *arguments]):
+    named = [option for option, _ in options if option[1] in with_value]
+    named += [word for word in arguments if word.startswith("--")]
+    if first_file and any(re.match("--?[ef]|--regexp", option) for option in named):
         first_file = 0  # An option gives the expression.
     files = [] if first_file is None else operands[first_file:]
     reads_input = not files or any(word == "-" or re.search(_OWN_INPUT, word) for word in files)

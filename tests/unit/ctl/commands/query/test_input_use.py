@@ -18,6 +18,7 @@ from gossipd.ctl.commands.query.input_use import NESTING_MAX, InputUse, find_inp
         *("if true; then cat >f; fi", "#!/bin/sh\n# it's new\ncat >f", "cat >a <<E\nit's\nE\ncat >f"),
         *("sed 's/a/b/' >f", "base64 -d >f", "head -n 5 >f", "install -m 644 /dev/stdin f", "crontab -", "tar xzC d"),
         *("sed -e s/a/b/ -e s/c/d/ >f", "iconv -t utf8 >f", "awk -F : 1 >f", "cat - footer >f", "tar -xf - -C d"),
+        *("jq -e . >f", "jq .host-name >f", "grep -v my-server >f", "grep -e --- >f"),
         *("grep -ve x >f", "cut --delimiter=, -f1 >f", "tr a -_ >f", "dd if=/dev/stdin >f", "gzip --stdout - >f"),
         *('echo "$(cat)" >f', 'echo "$(</dev/stdin)" >f', "cat </dev/stdin >f", "cat <&0 >f", "tr a b >f"),
         *("cut -d , -f1 >f", "cut -d '-' -f 2 >f", "sort -k 2 >f", "head -n 999 >f", "awk '{ print $1 }' >f"),
@@ -65,6 +66,7 @@ def test_any_other_script_is_unknown(script):
         *("cut -d '-' -f 2 a", "sort -t - -k 2 a", "awk -F - '{ print $2 }' a", "grep -e - a", "grep -- - a", "cat $1"),
         *("grep -r x", "jq -n 1", "jq --null-input 1", "sort --files0-from=a", "sed --help", "awk 'BEGIN { print 1 }'"),
         *("cat 1", "grep -ex a", "grep -c 500 a", "cat -- -a", "sed -e s/a/b/ a", "sort -n 12", "dd if=a"),
+        *("grep -e --- a", "grep -e --x a", "awk -F --- 1 a", "grep -e '' a", "grep --recursive x", "jq -rn 1"),
         *("grep -vex a", "grep --regexp=x a", "cut --delimiter - -f 2 a", "cut -df -f 1 a", "cut -d", "sort -u a"),
     ],
 )
