@@ -37,7 +37,7 @@ user = "root"
 
 [[handler]]
 on = ["member-leave"]
-run = "test ! -e /run/slow || sleep 3; echo x >>/root/left"
+run = "if test -e /run/slow; then gossipctl members; sleep 3; fi; echo x >>/root/left"
 user = "root"
 
 [[handler]]
