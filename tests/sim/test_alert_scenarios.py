@@ -20,6 +20,7 @@ from tests.sim.histories.alerts import AlertFleet
 from tests.sim.histories.checker import check_alerts, new_world, play_steps
 from tests.sim.histories.promises import Broken
 from tests.sim.test_scenarios import passing_run
+from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
 
@@ -220,7 +221,7 @@ def test_the_histories_of_known_faults(seed, history):
 
 
 def test_random_histories_keep_the_promises():
-    counts = sum((passing_run("alerts", seed=seed).counts for seed in range(1, 61)), Counter())
+    counts = sum((passing_run("alerts", seed=seed).counts for seed in range(1, sized(20, 60) + 1)), Counter())
     assert {what[0] for what in counts if "except" not in what} == set("6789")
 
 

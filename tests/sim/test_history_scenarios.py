@@ -27,14 +27,14 @@ from tests.sim.run import Settings
 from tests.sim.scenarios import play
 from tests.sim.test_scenarios import passing_run
 from tests.support.serf import replay
+from tests.support.slow import sized
 
-SEEDS = range(1, 151)
+SEEDS = range(1, sized(50, 150) + 1)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [SEEDS[:75], SEEDS[75:]], ids=str)
-def test_random_histories_keep_the_promises_and_no_exception_is_the_rule(seeds):
-    counts = sum((passing_run("history", seed=seed).counts for seed in seeds), Counter())
+def test_random_histories_keep_the_promises_and_no_exception_is_the_rule():
+    counts = sum((passing_run("history", seed=seed).counts for seed in SEEDS), Counter())
     assert {what[0] for what in counts} == set("12345")
     for what, count in counts.items():
         promise, _, exception = what.partition(", except: ")

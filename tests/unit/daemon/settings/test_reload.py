@@ -311,7 +311,7 @@ async def reload_often(daemon: Daemon, times: int) -> None:
         found = await daemon.reload(
             f'swim.probe_interval = "{1 + number % 2}s"\nrpc.read = ["{number}"]\n'
             f'join.seeds = ["127.0.0.1:{number + 1}"]\n'
-            f'handler = [{{ run = "true #{number}" }}]\nnode.tags = {{ number = "{number}" }}'
+            f'handler = [{{ on = ["member-update"], run = "true #{number}" }}]\nnode.tags = {{ number = "{number}" }}'
         )
         assert {"rpc.read", "join.seeds", "handler", "node.tags"} <= {*found.applied} and not found.needs_restart
 
