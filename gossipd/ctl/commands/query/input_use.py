@@ -18,13 +18,14 @@ from gossipd.model.shell_tokens import NESTING_MAX, substitutions, tokens, unquo
 # These programs read no input unless an argument names it.
 _IGNORING = """: [ cd chmod chown cp date df du echo exit false for free hostname id journalctl kill ln ls mkdir mv
     pkill printf ps pwd reboot rm service set sleep systemctl test touch true uname uptime whoami""".split()
+_INPUT_NAME = r"(-|/dev/stdin|\S*/fd/0)"
 _STORING = ("tee", "sponge")
 # These programs write their input to a file if their arguments, with a space before each, match the pattern.
 _WRITERS = {
     **dict.fromkeys(_STORING, r".* (?!-|/dev/null|/dev/std).+"),
-    **dict.fromkeys(("cp", "crontab", "install"), r".* (-|/dev/stdin|\S*/fd/0)( .*)?"),
-    "dd": r"(?!.* if=(?!/dev/stdin)).* of=.*",
-    "tar": r"(?= -?\w*x)( [^f ]+( (?!-\w*f|--file)\S+)*|.* -( .*)?)",
+    **dict.fromkeys(("cp", "crontab", "install"), rf".* {_INPUT_NAME}( .*)?"),
+    "dd": rf"(?!.* if=(?!{_INPUT_NAME})).* of=.*",
+    "tar": rf"(?= -?\w*x)( [^f ]+( (?!-\w*f|--file)\S+)*|.*( |--file=){_INPUT_NAME}( .*)?)",
 }
 # These programs turn their input into output, unless they are given a file. Each has its options that take a value, as
 # getopt writes them, and the number of operands that precede the files.
@@ -42,8 +43,9 @@ _FILTERS = {
     "sort": ("k:t:", 0),
 }
 _FLAGS = string.printable.replace(":", "")  # Any other option, short or long, counts as one without a value.
+_MAYBE_VALUE = "\0"  # This stands for a "-" after a long option, which names either the input or no file at all.
 # With these arguments, a filter may need no input, whatever its operands are.
-_NO_FILTER = r"awk .*BEGIN|dd .*if=(?!/dev/stdin)|jq.* --?\w*n|grep.* --?\w*[rR]|.* --(help|version|files0|[\w-]+ - .)"
+_NO_FILTER = rf"awk .*BEGIN|dd .*if=(?!{_INPUT_NAME})|jq.* --?\w*n|grep.* -(\w*[rR]|-\S*rec)|.* --(help|version|files0)"
 # These programs run another command. Those of the first kind have a path before it.
 _WRAPPERS_WITH_PATH = ("chroot", "flock")
 _WRAPPERS = (
@@ -154,15 +156,19 @@ def _judge(command: _Command, depth: int) -> InputUse:
 def _reads_input(program: str, arguments: list[str]) -> bool:
     """Return True if a filter names its input, or no file."""
     with_value, first_file = _FILTERS[program]
+    words = [
+        _MAYBE_VALUE if with_value and re.fullmatch(r"--[\w-]+ -", f"{before} {word}") else word
+        for before, word in pairwise(["", *arguments])
+    ]
     try:
-        options, operands = gnu_getopt([re.sub("(?s)^--.+", "-?", word) for word in arguments], with_value + _FLAGS)
+        options, operands = gnu_getopt([re.sub("(?s)^--.+", "-?", word) for word in words], with_value + _FLAGS)
     except GetoptError:
         return False
     named = [option for option, _ in options if option[1] in with_value]
     named += [word for word in arguments if word.startswith("--")]
     if first_file and any(re.match("--?[ef]|--regexp", option) for option in named):
         first_file = 0  # An option gives the expression.
-    files = [] if first_file is None else operands[first_file:]
+    files = [] if first_file is None else [word for word in operands[first_file:] if word != _MAYBE_VALUE]
     reads_input = not files or any(word == "-" or re.search(_OWN_INPUT, word) for word in files)
     return reads_input and not re.match(_NO_FILTER, " ".join([program, *arguments]))
 

@@ -26,6 +26,13 @@ from gossipd.ctl.commands.query.input_use import NESTING_MAX, InputUse, find_inp
         *("base64 --decode >f", "grep -v x >f", "jq -r .a >f", "awk -F: 1 >f", "dd bs=1M >f", "cat header - >f"),
         *("flock -w $T reboot tee f", "flock lock -c 'cat >f'", "sudo chroot /mnt tee f", "# or use <<END\ncat >f"),
         *("flock -n lock cat >f", "chroot --userspec app /srv/test tee f", "names=(); cat >f"),
+        *("base64 --decode - -i >f", "gzip --best - -c >f", "cat --number - a >f", "cut --delimiter - -f 2 >f"),
+        *("grep --invert-match x >f", "sort --unique /dev/stdin a >f"),
+        *(
+            command.format(path)
+            for command in ("dd if={} of=f", "dd if={} >f", "tar xf {}", "tar -x --file={}", "cp {} f", "cat a {} >f")
+            for path in ("/dev/stdin", "/dev/fd/0", "/proc/self/fd/0")
+        ),
     ],
 )
 def test_a_script_that_stores_its_input(script):
@@ -68,6 +75,7 @@ def test_any_other_script_is_unknown(script):
         *("cat 1", "grep -ex a", "grep -c 500 a", "cat -- -a", "sed -e s/a/b/ a", "sort -n 12", "dd if=a"),
         *("grep -e --- a", "grep -e --x a", "awk -F --- 1 a", "grep -e '' a", "grep --recursive x", "jq -rn 1"),
         *("grep -vex a", "grep --regexp=x a", "cut --delimiter - -f 2 a", "cut -df -f 1 a", "cut -d", "sort -u a"),
+        *("cut -f2 a --output-delimiter -", "grep --count - a", "grep --regexp - a", "grep --directories=recurse x"),
     ],
 )
 def test_a_filter_whose_arguments_may_name_another_source_is_unknown(command):
