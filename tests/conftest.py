@@ -47,6 +47,8 @@ FIRST = (
 """The long tests, which start early and in this order. They are spread over all workers unless they share a fixture."""
 FILES_BETWEEN = 3
 """This many other files run between two of those, so that the workers do not all wait for processes at once."""
+FORKING = ("tests/unit/daemon/handlers/", "tests/unit/daemon/settings/")
+"""These come first among the other files. They fork their worker for each script, which gets slower as it grows."""
 
 
 def pytest_configure(config: Any) -> None:
@@ -74,7 +76,7 @@ def pytest_collection_modifyitems(items: list[Any]) -> None:
                 item.add_marker(pytest.mark.timeout(limit_s))
         if item.get_closest_marker("slow") and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(SLOW_LIMIT_S))
-    items.sort(key=lambda item: not _shares_fixture(item))
+    items.sort(key=lambda item: (not item.nodeid.startswith(FORKING), not _shares_fixture(item)))
     long = _positions([item for path in FIRST for item in items if item.nodeid.startswith(path)], FILES_BETWEEN)
     others = _positions([item for item in items if not item.nodeid.startswith(FIRST)], 1)
     items[:] = [item for _, item in sorted(long + others, key=lambda pair: pair[0])]

@@ -90,6 +90,11 @@ def nodes(path: Path) -> list[ast.AST]:
     return list(ast.walk(ast.parse(path.read_text())))
 
 
+def teardown_module() -> None:
+    """Free the 100 MB of syntax trees, which would slow down each later fork and garbage collection of this worker."""
+    nodes.cache_clear()
+
+
 @cache
 def imports(path: Path) -> list[tuple[int, str]]:
     """Return (line, module) for every import in a file, including those in functions and under TYPE_CHECKING."""
