@@ -37,7 +37,7 @@ def ctl(daemon: FakeDaemon, capsys: Any, monkeypatch: Any) -> Ctl:
             code = main(list(words))
         finally:
             signal.signal(signal.SIGINT, on_interrupt)
-            signal.setitimer(signal.ITIMER_REAL, 0.0)  # completion leaves a timer that would kill the test process
+            signal.setitimer(signal.ITIMER_REAL, 0.0)  # the poll for a closed pipe would have ended with the process
         out, err = capsys.readouterr()
         return code, out, err
 
