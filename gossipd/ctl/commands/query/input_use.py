@@ -18,7 +18,7 @@ from gossipd.model.shell_tokens import NESTING_MAX, substitutions, tokens, unquo
 # These programs read no input unless an argument names it.
 _IGNORING = """: [ cd chmod chown cp date df du echo exit false for free hostname id journalctl kill ln ls mkdir mv
     pkill printf ps pwd reboot rm service set sleep systemctl test touch true uname uptime whoami""".split()
-_INPUT_NAME = r"(-|/dev/stdin|\S*/fd/0)"
+_INPUT_NAME = r"(-|/dev/stdin|\S*/fd/0)(?!\S)"
 _STORING = ("tee", "sponge")
 # These programs write their input to a file if their arguments, with a space before each, match the pattern.
 _WRITERS = {
@@ -43,7 +43,7 @@ _FILTERS = {
     "sort": ("k:t:", 0),
 }
 _FLAGS = string.printable.replace(":", "")  # Any other option, short or long, counts as one without a value.
-_MAYBE_VALUE = "\0"  # This stands for a "-" after a long option, which names either the input or no file at all.
+_DASH_AS_VALUE = r"--(output|regexp|[\w-]*(delim|sep)\w*) -"  # After any other long option, "-" is an operand.
 # With these arguments, a filter may need no input, whatever its operands are.
 _NO_FILTER = rf"awk .*BEGIN|dd .*if=(?!{_INPUT_NAME})|jq.* --?\w*n|grep.* -(\w*[rR]|-\S*rec)|.* --(help|version|files0)"
 # These programs run another command. Those of the first kind have a path before it.
@@ -156,10 +156,7 @@ def _judge(command: _Command, depth: int) -> InputUse:
 def _reads_input(program: str, arguments: list[str]) -> bool:
     """Return True if a filter names its input, or no file."""
     with_value, first_file = _FILTERS[program]
-    words = [
-        _MAYBE_VALUE if with_value and re.fullmatch(r"--[\w-]+ -", f"{before} {word}") else word
-        for before, word in pairwise(["", *arguments])
-    ]
+    words = [word for last, word in pairwise(["", *arguments]) if not re.fullmatch(_DASH_AS_VALUE, f"{last} {word}")]
     try:
         options, operands = gnu_getopt([re.sub("(?s)^--.+", "-?", word) for word in words], with_value + _FLAGS)
     except GetoptError:
@@ -168,7 +165,7 @@ def _reads_input(program: str, arguments: list[str]) -> bool:
     named += [word for word in arguments if word.startswith("--")]
     if first_file and any(re.match("--?[ef]|--regexp", option) for option in named):
         first_file = 0  # An option gives the expression.
-    files = [] if first_file is None else [word for word in operands[first_file:] if word != _MAYBE_VALUE]
+    files = [] if first_file is None else operands[first_file:]
     reads_input = not files or any(word == "-" or re.search(_OWN_INPUT, word) for word in files)
     return reads_input and not re.match(_NO_FILTER, " ".join([program, *arguments]))
 

@@ -27,7 +27,8 @@ from gossipd.ctl.commands.query.input_use import NESTING_MAX, InputUse, find_inp
         *("flock -w $T reboot tee f", "flock lock -c 'cat >f'", "sudo chroot /mnt tee f", "# or use <<END\ncat >f"),
         *("flock -n lock cat >f", "chroot --userspec app /srv/test tee f", "names=(); cat >f"),
         *("base64 --decode - -i >f", "gzip --best - -c >f", "cat --number - a >f", "cut --delimiter - -f 2 >f"),
-        *("grep --invert-match x >f", "sort --unique /dev/stdin a >f"),
+        *("grep --invert-match x >f", "sort --unique /dev/stdin a >f", "sort --unique - a >f"),
+        *("sort a --unique - >f", "head --quiet - a >f", "jq . a --raw-output - >f"),
         *(
             command.format(path)
             for command in ("dd if={} of=f", "dd if={} >f", "tar xf {}", "tar -x --file={}", "cp {} f", "cat a {} >f")
@@ -76,6 +77,8 @@ def test_any_other_script_is_unknown(script):
         *("grep -e --- a", "grep -e --x a", "awk -F --- 1 a", "grep -e '' a", "grep --recursive x", "jq -rn 1"),
         *("grep -vex a", "grep --regexp=x a", "cut --delimiter - -f 2 a", "cut -df -f 1 a", "cut -d", "sort -u a"),
         *("cut -f2 a --output-delimiter -", "grep --count - a", "grep --regexp - a", "grep --directories=recurse x"),
+        *("dd if=-old", "dd if=-old of=b", "dd if=/srv/fd/01.img of=b"),
+        *("sort --field-separator - a", "awk --field-separator - 1 a", "iconv --output - a", "cut --delim - -f1 a"),
     ],
 )
 def test_a_filter_whose_arguments_may_name_another_source_is_unknown(command):
