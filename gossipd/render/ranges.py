@@ -116,7 +116,7 @@ def before_all_steps(items: object) -> object:
 class RangeUses(NodeTransformer):
     """Adds filters to a template where a range gets variable bounds, and where all items of a value are taken."""
 
-    VARIABLE_FILTER = "_variable_range"  # Its arguments are the names of the tags that the bounds are computed from.
+    VARIABLE_FILTER = "_variable_range"  # Its arguments are the names of the tags that the length is computed from.
     ALL_STEPS_FILTER = "_all_steps"
 
     def __init__(self, tree: nodes.Template) -> None:
@@ -131,9 +131,11 @@ class RangeUses(NodeTransformer):
 
     def visit_Call(self, call: nodes.Call) -> nodes.Node:
         self.generic_visit(call)
-        is_range = isinstance(call.node, nodes.Name) and call.node.name == "range"
-        if is_range and (variables := {name.name for name in call.find_all(nodes.Name) if name is not call.node}):
-            tags = self._tags_in(call)
+        if not (isinstance(call.node, nodes.Name) and call.node.name == "range"):
+            return call
+        length = nodes.List(_length_terms(call))
+        if variables := {name.name for name in length.find_all(nodes.Name)}:
+            tags = self._tags_in(length)
             if variables - self._tags_by_variable.keys():  # Its origin is unknown, as with the argument of a macro.
                 tags.update(tags_computed_with(self._tree, call.lineno))
             return _filtered(call, self.VARIABLE_FILTER, *sorted(tags))
@@ -157,6 +159,24 @@ class RangeUses(NodeTransformer):
         if name := tag_name(expression):
             return {name}
         return {name for child in expression.iter_child_nodes(exclude=("test",)) for name in self._tags_in(child)}
+
+
+def _length_terms(call: nodes.Call) -> list[nodes.Node]:
+    """Return the expressions that the length of a range depends on. An offset that both bounds have cancels out."""
+    arguments = list(call.iter_child_nodes(exclude=("node",)))
+    balance: dict[str, int] = {}
+    terms = [term for bound, sign in zip(arguments, (-1, 1), strict=False) for term in _signed_terms(bound, sign)]
+    for term, sign in terms:
+        balance[repr(term)] = balance.get(repr(term), 0) + sign
+    return [term for term, _ in terms if balance[repr(term)]] + arguments[2:]
+
+
+def _signed_terms(expression: nodes.Node, sign: int) -> list[tuple[nodes.Node, int]]:
+    """Split a sum into its terms, each with 1 if it is added and -1 if it is subtracted."""
+    if not isinstance(expression, nodes.Add | nodes.Sub):
+        return [(expression, sign)]
+    right_sign = sign if isinstance(expression, nodes.Add) else -sign
+    return _signed_terms(expression.left, sign) + _signed_terms(expression.right, right_sign)
 
 
 def _filtered(expression: nodes.Node, name: str, *arguments: str) -> nodes.Filter:

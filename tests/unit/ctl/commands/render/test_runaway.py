@@ -95,6 +95,9 @@ def test_output_is_counted_in_bytes(monkeypatch):
         ("range(2**128) and range(n) == range(0, n) != range(1, n)", True),
         ("range(n) | safe", "range(0, 5000000)"),
         ("range(300000) | sum", 44999850000),
+        ("range(n, n + 300000) | max", 5299999),
+        ("range(n - 300000, 1 + n) | min", 4700000),
+        ("range(members[0].tags.n | int, members[0].tags.n | int + 300000) | max", 5299999),
         ("members[0].tags.n | int in range(n - 300000, n + 1)[-5:] | list", True),
         ("members[0].tags.n | int in range(4700000, 5000000) | list", False),
     ],
@@ -155,6 +158,8 @@ def test_the_check_and_the_reload_inherit_no_limit(render):
     [
         "{{ range(1, m.tags.n | int + 1) | reverse | list | first }}",
         "{% set n = m.tags.n | int %}\n{{ range(2 * n) | list | length // 2 }}",
+        "{% set n = m.tags.n | int %}{{ range(n, n + n) | list | length }}",
+        "{% set n = m.tags.n | int %}{{ range(0 - n, n) | list | length // 2 }}",
         "{% with n = m.tags.n | int %}{{ range(n + 1) | max }}{% endwith %}",
         "{% macro f(n) %}{% for i in range(n) %}{{ n if loop.last else '' }}{% endfor %}{% endmacro %}\n"
         "{{ f(m.tags.n | int) }}",
