@@ -257,6 +257,8 @@ class Checker:
         host, port = checked_addresses(service, self._engine.node.address[0])[0]
         if reason == STOPPED:
             show = command(f"systemctl status {quote(service.unit)}")
+            if advice := units.direct_dependency_advice(service.unit):
+                return advise("run:", show, advice, command(units.enable_command(service.unit)))
             if not units.lacks_drain(service.unit):
                 return advise("run:", show)
             return advise("run:", show, "if it is active, run:", command(units.enable_command(service.unit)))

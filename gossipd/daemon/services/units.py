@@ -6,12 +6,16 @@ Files need neither D-Bus nor a change to the daemon's sandbox. systemd/gossipd-d
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from glob import escape, glob
 from math import inf
 from shlex import quote
 
 from gossipd.config.services import Service
+from gossipd.daemon.state.files import read_small_file
 
 MARKERS = "/run/gossipd-units"
 """This directory has a directory for each unit whose gossipd-drain@ instance runs."""
@@ -21,6 +25,7 @@ UNIT_DIRECTORIES = ("/etc/systemd/system", "/run/systemd/system", "/usr/lib/syst
 """An enabled instance has a link below one of these directories."""
 DRAIN_START_S = 90.0
 """An instance may start this long after its unit has begun to. This is systemd's default time limit for a start."""
+_WANTS_DRAIN = re.compile(rb"^[ \t]*Wants[ \t]*=(?:\\\n|.)*\bgossipd-drain@", re.MULTILINE)
 
 
 def is_active(unit: str) -> bool:
@@ -76,10 +81,30 @@ def enable_command(unit: str) -> str:
     return f"systemctl enable --now {quote(f'gossipd-drain@{unit}')}"
 
 
+def direct_dependency_advice(unit: str) -> str:
+    """Return what to do before `enable_command` if the unit names its drain in `Wants=`, or else an empty string.
+
+    gossipd-drain-generator explains the harm. It cannot correct this, because no drop-in can remove a dependency.
+    """
+    files: dict[str, str] = {}  # A file hides those of the same name in later directories.
+    for directory in UNIT_DIRECTORIES:
+        for name in unit, re.sub("@.*", "@", unit):
+            base = f"{directory}/{escape(name)}.service"
+            for path in glob(base) + glob(f"{base}.d/*.conf"):
+                files.setdefault(os.path.basename(path), path)
+    for path in files.values():
+        with suppress(OSError):
+            if _WANTS_DRAIN.search(read_small_file(path) or b""):
+                return f"remove gossipd-drain@ from Wants= in {path}, where it can defeat RestartSec=, and run:"
+    return ""
+
+
 def unit_warnings(services: Iterable[Service]) -> Iterator[str]:
-    """Yield a warning for each service that is or will be down because its gossipd-drain@ instance is missing."""
+    """Yield a warning for each service whose gossipd-drain@ instance is missing, or is started in a harmful way."""
     for service in services:
-        if service.unit and lacks_drain(service.unit):
+        if service.unit and (advice := direct_dependency_advice(service.unit)):
+            yield f"service {service.name}: {advice} {enable_command(service.unit)}"
+        elif service.unit and lacks_drain(service.unit):
             yield (
                 f"service {service.name} counts as down unless gossipd-drain@{service.unit} runs; "
                 f"run: {enable_command(service.unit)}"

@@ -321,6 +321,36 @@ def test_a_unit_gets_a_warning_unless_its_drain_instance_is_enabled_and_runs_wit
     assert warnings(r"a\x2db")[0].endswith(r"--now 'gossipd-drain@a\x2db'")
 
 
+@pytest.mark.parametrize(
+    ("name", "text", "is_advised"),
+    [
+        ("nginx.service", "Wants=gossipd-drain@nginx.service", True),
+        ("nginx.service.d/a.conf", " Wants = db.service \\\n  gossipd-drain@%N.service", True),
+        ("nginx.service.d/a.conf.old", "Wants=gossipd-drain@nginx.service", False),
+        ("nginx.service", "#Wants=gossipd-drain@nginx.service", False),
+        ("nginx.service", "Wants=gossipd-start-drain@nginx.target\nBefore=gossipd-drain@nginx.service", False),
+    ],
+)
+@in_virtual_time
+async def test_a_unit_that_wants_its_drain_itself_gets_the_cure(markers, tmp_path, name, text, is_advised):
+    (markers / "active").unlink()
+    path = tmp_path / name
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(f"[Unit]\n{text}\n")
+    async with a_machine(NGINX) as machine:
+        advice = " ".join(part.text for part in machine.checker.explanations()["web"].advice)
+    for said in advice, "".join(units.unit_warnings([NGINX])):
+        assert (f"Wants= in {path}," in said, said.endswith(units.enable_command("nginx"))) == (is_advised, is_advised)
+
+
+def test_the_template_of_a_unit_counts_unless_a_corrected_copy_hides_it(markers, tmp_path):
+    (tmp_path / "app@.service").write_text("[Unit]\nWants=gossipd-drain@%N.service\n")
+    assert "app@.service" in units.direct_dependency_advice("app@1")
+    (tmp_path / "empty").mkdir()
+    (tmp_path / "empty/app@.service").write_text("[Unit]\n")
+    assert units.direct_dependency_advice("app@1") == ""
+
+
 def test_a_check_command_with_an_unknown_user_or_a_missing_program_gets_warnings():
     services = [WEB, Service("db", 1, run="/no/such/program", user="no-such-user")]
     user, program = check_warnings(services)
