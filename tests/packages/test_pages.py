@@ -11,18 +11,18 @@ from tests.packages.conftest import INSTALL
 from tests.packages.guides import WITHIN_S, follow
 from tests.support.pages import commands_in, section_of
 from tests.support.processes import wait_until
+from tests.support.slow import sized
 
 KILL_INTERVAL_S = 40.0
 RETURN_S = 75.0  # after a restart, files may keep absent members for a minute
-FAMILIES = pytest.mark.parametrize("ipv6", [False, True], ids=["IPv4", "IPv6 only"])
 
 
-@FAMILIES
+@pytest.mark.parametrize("ipv6", sized([False], [False, True]))
 def test_the_first_cluster_page_is_accurate(boot, ipv6):
     follow("first-cluster.md", {machine.name: machine for machine in boot("web1", "web2", "web3", ipv6=ipv6)}, ipv6)
 
 
-@FAMILIES
+@pytest.mark.parametrize("ipv6", sized([True], [False, True]))
 def test_haproxy_set_up_as_on_the_files_page_balances_while_backends_die_one_by_one(boot, installed, ipv6):
     lb, *webs = machines = boot("lb", "web1", "web2", "web3", ipv6=ipv6, layers=installed)
     line = lb.run("systemctl enable --now haproxy; gossipctl invite --uses 3").strip().splitlines()[-1]

@@ -16,6 +16,7 @@ from tests.packages.test_service import MEMBER_EVENTS
 from tests.support.booted import BASE, Booted, Machine
 from tests.support.processes import Watch
 from tests.support.require import ROOT, need, need_netns, need_program
+from tests.support.slow import sized
 
 WHAT = "rpm packages on machines that boot"
 NEWER = re.sub(r"\d$", lambda digit: str((int(digit[0]) + 1) % 10), gossipd.__version__)
@@ -78,7 +79,7 @@ def build(directory: Path, version: str, *options: str) -> list[Path]:
     return rpmbuild(directory, *options, "-tb", archive)
 
 
-@pytest.fixture(scope="module", params=["with macros", "without macros"])
+@pytest.fixture(scope="module", params=sized(["with macros"], ["with macros", "without macros"]))
 def packages(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[Path]]:
     """Build the packages, and return their files by version."""
     need_netns(WHAT)

@@ -16,6 +16,7 @@ import pytest
 
 from tests.support.processes import Agent, Lab, Serf, free_host, wait_until
 from tests.support.require import ROUNDS
+from tests.support.slow import sized
 from tests.support.transcripts import SERF
 
 pytestmark = pytest.mark.slow
@@ -66,7 +67,7 @@ def change(rng: random.Random, webs: list[Agent], lb: Agent) -> None:
 
 
 @pytest.mark.parametrize("seed", range(1, 1 + ROUNDS))
-@pytest.mark.parametrize("kind", ["gossipd", "serf agent"])
+@pytest.mark.parametrize("kind", sized(["gossipd"], ["gossipd", "serf agent"]))
 def test_the_file_of_a_load_balancer_is_right_after_its_members_flapped(lab, kind, seed):
     rng = random.Random(seed)
     file = lab.directory / "backends"

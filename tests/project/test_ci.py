@@ -10,17 +10,19 @@ import pytest
 
 from tests.support.paths import ROOT
 
-TARGETS = ["check", "test-packages", "test-debian", "test-slow", "test-newest", "test"]
+TARGETS = sorted(
+    ["check", "dependencies", "test-scenarios", "test-packages", "test-debian", "test-slow", "test-newest", "test"]
+)
 # If the file TARGET.fails exists, the target prints it and fails, but only once.
 MAKE = """#!/bin/sh
 cd "${0%/*}"
-echo "$*" >>calls
+echo "$1" >>calls
 if [ -e "$1.fails" ]; then cat "$1.fails"; rm "$1.fails"; exit 2; fi
 """
 
 
 def run_ci(directory: Path, failures: dict[str, str]) -> tuple[int, list[str], list[str]]:
-    """Return the script's exit status, its lines of output, and the arguments of each call of `make`."""
+    """Return the script's exit status, its lines of output, and the targets that it has run, sorted."""
     (directory / "make").write_text(MAKE)
     (directory / "make").chmod(0o755)
     for name, output in failures.items():
@@ -31,12 +33,20 @@ def run_ci(directory: Path, failures: dict[str, str]) -> tuple[int, list[str], l
     return (
         done.returncode,
         re.sub(r"\d+ s$", "N s", done.stdout, flags=re.MULTILINE).splitlines(),
-        (directory / "calls").read_text().splitlines(),
+        sorted((directory / "calls").read_text().splitlines()),
     )
 
 
 def test_a_clean_run_ends_with_the_duration_of_each_target(tmp_path):
-    assert run_ci(tmp_path, {}) == (0, [f"== make {target}: passed in N s" for target in TARGETS], TARGETS)
+    status, lines, calls = run_ci(tmp_path, {})
+    assert (status, calls) == (0, TARGETS)
+    assert sorted(lines) == sorted(f"== make {target}: passed in N s" for target in TARGETS)
+
+
+def test_the_slow_tests_leave_out_only_the_files_that_the_scenarios_have_run():
+    (ignored,) = re.findall(r"--ignore-glob='(.*)'", (ROOT / ".ci/run").read_text())
+    recipe = (ROOT / "Makefile").read_text().partition("\ntest-scenarios:\n")[2].partition("\n\n")[0]
+    assert f" -m slow {ignored} " in recipe
 
 
 @pytest.mark.parametrize("target", TARGETS)

@@ -116,7 +116,7 @@ def test_a_member_beyond_the_keepers_retries_too():
     assert mails_of(history)[0]["summary"].startswith("Trouble (late): g: ")
 
 
-@pytest.mark.parametrize("seed", range(1, 9))
+@pytest.mark.parametrize("seed", range(1, sized(3, 8) + 1))
 def test_a_crash_loop_is_one_alert_that_ends_soon_after_it(seed):
     fleet = AlertFleet(new_world(seed))
     play_steps(fleet, "new a b c d e; wait 25;" + "kill c; wait 2; start c; wait 5;" * 12)

@@ -11,6 +11,7 @@ from tests.sim import lifeguard
 from tests.sim.run import Settings
 from tests.sim.scenarios import play
 from tests.sim.test_scenarios import number, passing_run
+from tests.support.slow import sized
 
 
 @pytest.mark.slow
@@ -42,7 +43,7 @@ def test_a_member_behind_a_firewall_that_rejects_udp_stays_alive_at_little_cost(
     assert number(passing_run("udp-firewall", nodes=nodes), "tcp_pings_per_s") < 3.0
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", sized([1], [1, 2, 3]))
 def test_a_node_that_misses_a_refutation_reports_no_failure(seed):
     passing_run("missed-refutation", seed=seed)
 

@@ -27,7 +27,7 @@ def test_it_would_if_dead_messages_were_believed(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(1, 6))
+@pytest.mark.parametrize("seed", range(1, sized(2, 5) + 1))
 def test_a_machine_that_is_lost_while_verdicts_are_distrusted_is_known_within_two_suspicion_timeouts(seed):
     for run in passing_run("lost-while-healing", seed=seed), passing_run("lost-after-return", seed=seed):
         assert number(run, "all_know_after_s") <= 10.4

@@ -10,6 +10,7 @@ from tests.sim.real import MEMBERLIST_RULES, real_world
 from tests.sim.recorders import EventRecorder
 from tests.sim.run import Run, Settings
 from tests.sim.test_scenarios import passing_run
+from tests.support.slow import sized
 
 
 @pytest.mark.slow
@@ -35,7 +36,7 @@ def test_heavy_loss_costs_at_most_twice_as_many_packets_as_with_memberlist() -> 
     passing_run("lossy-packets", nodes=60)
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", sized([1], [1, 2, 3]))
 def test_events_a_third_of_a_second_apart_do_not_wait(seed: int) -> None:
     passing_run("single-events", seed=seed)
 

@@ -18,7 +18,7 @@ from tests.support.slow import seeds, sized, slow
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", sized([1], [1, 2, 3]))
 def test_every_node_hears_every_event_once_though_packets_are_lost_and_doubled(seed: int) -> None:
     run = passing_run("events", seed=seed)
     assert number(run, "median_s") < 0.3  # At ten events a second, each hop waits for a shared packet.
@@ -81,7 +81,7 @@ def test_relays_bring_answers_through_a_lossy_network() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", sized([1], [1, 2, 3]))
 def test_a_key_is_replaced_while_packets_are_lost_and_nobody_is_shut_out(seed: int) -> None:
     passing_run("rotation", seed=seed)
 
@@ -104,7 +104,7 @@ def test_a_cluster_that_went_down_as_one_comes_back_by_its_snapshots(nodes: int,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", sized([1], [1, 2, 3]))
 def test_a_cluster_that_was_shut_down_in_order_comes_back_by_its_snapshots(seed: int) -> None:
     passing_run("shut-down", seed=seed)
 
@@ -118,13 +118,13 @@ def test_two_halves_that_had_seen_each_other_fail_come_back_as_one_cluster(seed:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", sized([1], [1, 2]))
 def test_the_less_known_of_two_nodes_with_one_name_stops(seed: int) -> None:
     passing_run("namesakes-meet", seed=seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", sized([1], [1, 2, 3]))
 def test_the_winner_of_a_name_makes_the_loser_vote_even_if_packets_are_lost(seed: int) -> None:
     passing_run("namesakes-told", seed=seed)
 

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import os
+from typing import TypeVar
 
 import pytest
+
+T = TypeVar("T")
 
 
 def slow(*values: object) -> object:
@@ -12,8 +15,8 @@ def slow(*values: object) -> object:
     return pytest.param(*values, marks=pytest.mark.slow)
 
 
-def sized(usual: int, soak: int) -> int:
-    """Return the size of a simulation, which is larger in `make soak`."""
+def sized(usual: T, soak: T) -> T:
+    """Return the size or the list of variants of an expensive test. `make soak` gets the larger one."""
     return soak if os.environ.get("GOSSIPD_TEST_SOAK") else usual
 
 
