@@ -82,14 +82,14 @@ class Trace:
         return [(tags, key) for (_, key), tags in self._reads.items()]
 
     def blame_for_range(self, numbers: range, keys: tuple[str, ...]) -> None:
-        """Raise RangeTooLong for a tag that reaches the limit, and is the larger bound or else one of the `keys`."""
+        """Raise RangeTooLong for a tag that reaches the limit by itself, and is a bound or else one of the `keys`."""
         suspects = []
         for tags, key in reversed(self.reads()):
             text = dict.get(tags, key, "")
             with suppress(ValueError, OverflowError):
                 number = int(text) if text.isdecimal() else int(float(text))
                 if abs(number) >= RANGE_ITEMS_MAX:
-                    if number == max(numbers.start, numbers.stop, key=abs):
+                    if number in (numbers.start, numbers.stop):
                         raise RangeTooLong(tags.member_name, key)
                     if key in keys:
                         suspects.append(RangeTooLong(tags.member_name, key))

@@ -15,7 +15,7 @@ from jinja2 import nodes
 from jinja2.visitor import NodeTransformer
 
 from gossipd.render.limits import RANGE_ITEMS_MAX
-from gossipd.render.syntax import tag_name, tags_computed_with
+from gossipd.render.syntax import tag_name
 
 # Like a loop, these filters take all items. Some reserve the memory for them before the first step.
 EXHAUSTING_FILTERS = ("list", "sort", "slice", "groupby", "join", "sum", "min", "max")
@@ -120,8 +120,8 @@ class RangeUses(NodeTransformer):
     ALL_STEPS_FILTER = "_all_steps"
 
     def __init__(self, tree: nodes.Template) -> None:
-        self._tree = tree
         self._tags_by_variable: dict[str, set[str]] = {}
+        self._all_tags = self._tags_in(tree)
 
     def visit_Assign(self, assignment: nodes.Assign) -> nodes.Node:
         self.generic_visit(assignment)
@@ -137,7 +137,7 @@ class RangeUses(NodeTransformer):
         if variables := {name.name for name in length.find_all(nodes.Name)}:
             tags = self._tags_in(length)
             if variables - self._tags_by_variable.keys():  # Its origin is unknown, as with the argument of a macro.
-                tags.update(tags_computed_with(self._tree, call.lineno))
+                tags.update(self._all_tags)
             return _filtered(call, self.VARIABLE_FILTER, *sorted(tags))
         return call
 

@@ -160,6 +160,8 @@ def test_the_check_and_the_reload_inherit_no_limit(render):
         "{% set n = m.tags.n | int %}\n{{ range(2 * n) | list | length // 2 }}",
         "{% set n = m.tags.n | int %}{{ range(n, n + n) | list | length }}",
         "{% set n = m.tags.n | int %}{{ range(0 - n, n) | list | length // 2 }}",
+        "{% macro f(n) %}{{ range(1, n + 1) | max }}{% endmacro %}\n{{ f(m.tags.n | int) }}",
+        "{% with n = m.tags.n | int %}\n{{ range(n, 2 * n) | list | length }}{% endwith %}",
         "{% with n = m.tags.n | int %}{{ range(n + 1) | max }}{% endwith %}",
         "{% macro f(n) %}{% for i in range(n) %}{{ n if loop.last else '' }}{% endfor %}{% endmacro %}\n"
         "{{ f(m.tags.n | int) }}",
