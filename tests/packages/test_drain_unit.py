@@ -173,6 +173,20 @@ def test_an_upgrade_corrects_a_drain_that_is_already_enabled(machine):
     machine.run("systemctl disable gossipd-drain@earlier; systemctl stop earlier")
 
 
+def test_a_unit_that_wants_its_drain_itself_is_told_a_cure_that_works(machine):
+    write_restarting_unit(machine, "direct", ENDINGS["before-start"] + "\n[Unit]\nWants=gossipd-drain@direct.service")
+    machine.write("/etc/gossipd/direct.toml", '[[service]]\nname = "direct"\nport = 1\nunit = "direct"\n')
+    path, enable = "/etc/systemd/system/direct.service", "systemctl enable --now gossipd-drain@direct"
+    for command in "gossipd --check", "gossipctl reload":
+        assert f"Wants= in {path}, where it can defeat RestartSec=, and run: {enable}" in machine.run(command)
+    machine.wait(f"gossipctl status | grep {path}", WITHIN_S)
+    machine.run(f"sed -i /^Wants=/d {path}; {enable} --no-block")
+    assert_waits_for_its_restart(machine, "direct")
+    assert path not in machine.run("gossipd --check")
+    machine.run("systemctl disable gossipd-drain@direct; systemctl stop direct")
+    machine.run("rm /etc/gossipd/direct.toml; gossipctl reload")
+
+
 def test_a_drain_starts_with_its_unit_only_while_it_is_enabled_and_its_link_is_not_masked(machine):
     def after(command: str) -> list[str]:
         machine.run(f"systemctl stop app@3; {command} && systemctl start app@3 && {AWAIT_JOBS}")

@@ -9,7 +9,6 @@ import os
 import re
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from glob import escape, glob
 from math import inf
 from shlex import quote
@@ -21,11 +20,10 @@ MARKERS = "/run/gossipd-units"
 """This directory has a directory for each unit whose gossipd-drain@ instance runs."""
 INVOCATIONS = "/run/systemd/units"
 """systemd keeps a link in this directory for each unit that runs."""
-UNIT_DIRECTORIES = ("/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
+UNIT_DIRECTORIES = tuple(f"{base}/systemd/system" for base in ("/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"))
 """An enabled instance has a link below one of these directories."""
 DRAIN_START_S = 90.0
 """An instance may start this long after its unit has begun to. This is systemd's default time limit for a start."""
-_WANTS_DRAIN = re.compile(rb"^[ \t]*Wants[ \t]*=(?:\\\n|.)*\bgossipd-drain@", re.MULTILINE)
 
 
 def is_active(unit: str) -> bool:
@@ -86,17 +84,29 @@ def direct_dependency_advice(unit: str) -> str:
 
     gossipd-drain-generator explains the harm. It cannot correct this, because no drop-in can remove a dependency.
     """
-    files: dict[str, str] = {}  # A file hides those of the same name in later directories.
-    for directory in UNIT_DIRECTORIES:
-        for name in unit, re.sub("@.*", "@", unit):
-            base = f"{directory}/{escape(name)}.service"
-            for path in glob(base) + glob(f"{base}.d/*.conf"):
-                files.setdefault(os.path.basename(path), path)
-    for path in files.values():
-        with suppress(OSError):
-            if _WANTS_DRAIN.search(read_small_file(path) or b""):
-                return f"remove gossipd-drain@ from Wants= in {path}, where it can defeat RestartSec=, and run:"
+    own = {f"gossipd-drain@{name}.service" for name in (unit, "%N", "%p", "%p@%i")} | {"gossipd-drain@%n"}
+    for path in _unit_files(unit):
+        if not own.isdisjoint(_wanted_units(path)):
+            return f"remove gossipd-drain@ from Wants= in {path}, where it can defeat RestartSec=, and run:"
     return ""
+
+
+def _unit_files(unit: str) -> list[str]:
+    """Return the file and the drop-ins of the unit or its template, without those that others override."""
+    names = unit, re.sub("@.*", "@", unit)
+    bases = [f"{directory}/{name}.service" for name in names for directory in UNIT_DIRECTORIES]
+    drop_ins = {os.path.basename(path): path for base in reversed(bases) for path in glob(f"{escape(base)}.d/*.conf")}
+    return [*filter(os.path.exists, bases)][:1] + [*drop_ins.values()]
+
+
+def _wanted_units(path: str) -> list[str]:
+    """Return the names in the `Wants=` lines of a unit file, or none if it cannot be read."""
+    try:
+        text = os.fsdecode(read_small_file(path) or b"")
+    except OSError:
+        return []
+    text = re.sub(r"(?m)^[ \t]*[#;].*\n?", "", text).replace("\\\n", " ")
+    return " ".join(re.findall(r"(?m)^[ \t]*Wants[ \t]*=(.*)", text)).split()
 
 
 def unit_warnings(services: Iterable[Service]) -> Iterator[str]:

@@ -327,6 +327,8 @@ def test_a_unit_gets_a_warning_unless_its_drain_instance_is_enabled_and_runs_wit
         ("nginx.service", "Wants=gossipd-drain@nginx.service", True),
         ("nginx.service.d/a.conf", " Wants = db.service \\\n  gossipd-drain@%N.service", True),
         ("nginx.service.d/a.conf.old", "Wants=gossipd-drain@nginx.service", False),
+        ("nginx.service", "Wants=gossipd-drain@db.service", False),
+        ("nginx.service", "Wants=a.service \\\n# gossipd-drain@nginx.service \\\n b.service", False),
         ("nginx.service", "#Wants=gossipd-drain@nginx.service", False),
         ("nginx.service", "Wants=gossipd-start-drain@nginx.target\nBefore=gossipd-drain@nginx.service", False),
     ],
@@ -346,6 +348,8 @@ async def test_a_unit_that_wants_its_drain_itself_gets_the_cure(markers, tmp_pat
 def test_the_template_of_a_unit_counts_unless_a_corrected_copy_hides_it(markers, tmp_path):
     (tmp_path / "app@.service").write_text("[Unit]\nWants=gossipd-drain@%N.service\n")
     assert "app@.service" in units.direct_dependency_advice("app@1")
+    (tmp_path / "app@2.service").write_text("[Unit]\n")
+    assert units.direct_dependency_advice("app@2") == ""
     (tmp_path / "empty").mkdir()
     (tmp_path / "empty/app@.service").write_text("[Unit]\n")
     assert units.direct_dependency_advice("app@1") == ""
