@@ -112,9 +112,21 @@ def live(blank, server) -> Page:
 
 def show(page: Page, scene: Scene, directory: Path, **options) -> None:
     (directory / "page.html").write_text(render_page(scene.data(**options)), "utf-8")
-    page.open((directory / "page.html").as_uri())
+    url = (directory / "page.html").as_uri()
     if options.get("live"):
-        page.run("clearTimeout(connection.timer); dataAge = () => 0; draw()")  # there is no server to poll
+        open_after(page, "fetch = () => new Promise(() => {})", url)  # There is no server to poll.
+        page.run("dataAge = () => 0; draw()")
+    else:
+        page.open(url)
+
+
+def open_after(page: Page, source: str, url: str) -> None:
+    """Open a URL, and run the JavaScript in `source` before that of the page."""
+    script = page.devtools("Page.addScriptToEvaluateOnNewDocument", source=source)
+    try:
+        page.open(url)
+    finally:
+        page.devtools("Page.removeScriptToEvaluateOnNewDocument", **script)
 
 
 def three_members(*troubles) -> Scene:
@@ -554,11 +566,7 @@ def test_a_node_that_cannot_see_the_cluster_says_that_its_state_is_unknown(blank
 
 def test_the_clock_of_the_browser_does_not_matter(blank, server):
     source = "const realNow = Date.now; Date.now = () => realNow() + 3 * 3600e3"
-    script = blank.devtools("Page.addScriptToEvaluateOnNewDocument", source=source)
-    try:
-        blank.open(server[1])
-    finally:
-        blank.devtools("Page.removeScriptToEvaluateOnNewDocument", **script)
+    open_after(blank, source, server[1])
     assert_recovers(blank)
     assert blank.texts(".group .when b")[0].endswith(" min")
 
@@ -580,7 +588,7 @@ def test_data_expires_by_either_clock_while_a_request_hangs(live, server):
 
 def test_data_from_another_day_has_its_date(blank, tmp_path):
     show(blank, three_members(), tmp_path, live=True)
-    blank.run("dataAge = () => 2 * DAY; draw()")
+    blank.run("poll(); dataAge = () => 2 * DAY; draw()")
     assert blank.text_of("h1") == "State unknown since 10 Jun 12:00"
     assert "last update 10 Jun 12:00 UTC" in blank.text_of("#source")
     assert "None was known at 10 Jun 12:00." in blank.text_of("#troubles")
