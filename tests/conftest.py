@@ -16,7 +16,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.support import require
-from tests.support.alone import pytest_runtest_protocol, runs_alone
+from tests.support.alone import IN_BACKGROUND, pytest_runtest_protocol, runs_alone
 from tests.support.paths import ROOT
 from tests.support.require import MARK
 from tests.support.time_limit import pytest_timeout_cancel_timer, pytest_timeout_set_timer
@@ -75,7 +75,7 @@ def pytest_collection_modifyitems(items: list[Any]) -> None:
                 item.add_marker(pytest.mark.slow)
                 item.add_marker(pytest.mark.timeout(limit_s))
         if item.get_closest_marker("slow") and not item.get_closest_marker("timeout"):
-            item.add_marker(pytest.mark.timeout(SLOW_LIMIT_S))
+            item.add_marker(pytest.mark.timeout(0 if IN_BACKGROUND else SLOW_LIMIT_S))
     items.sort(key=lambda item: (not item.nodeid.startswith(FORKING), not _shares_fixture(item)))
     long = _positions([item for path in FIRST for item in items if item.nodeid.startswith(path)], FILES_BETWEEN)
     others = _positions([item for item in items if not item.nodeid.startswith(FIRST)], 1)

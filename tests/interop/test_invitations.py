@@ -10,7 +10,7 @@ from gossipd.client.blocking import ClientError
 from gossipd.core.wire.invitation import secret_text
 from tests.support.processes import wait_until, wait_until_all_alive
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.library]
 
 KEY = b64encode(bytes(range(32))).decode()
 

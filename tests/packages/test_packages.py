@@ -12,6 +12,7 @@ from tests.packages.conftest import API_WITH_LABELS, INSTALL
 from tests.support.booted import BASE, OLDEST, Machine
 from tests.support.processes import WAIT_S
 from tests.support.require import ROOT
+from tests.support.slow import sized
 
 STATES = {
     # what the admin did after the installation: (is-enabled, is-active) from then on
@@ -50,7 +51,8 @@ def files(machine: Machine) -> set[str]:
 
 
 @pytest.mark.parametrize(
-    ("done", "system"), [*((done, BASE) for done in STATES), ("systemctl enable --now gossipd", OLDEST)]
+    ("done", "system"),
+    [*((done, BASE) for done in sized(list(STATES)[::2], STATES)), ("systemctl enable --now gossipd", OLDEST)],
 )
 def test_the_service_keeps_the_admins_state_until_the_package_is_removed(boot, newer, done, system):
     (machine,) = boot("a", layers=[system])

@@ -1,4 +1,4 @@
-"""The rpm packages, built with and without Fedora's macros. They run on Debian, the only bootable system here."""
+"""The rpm packages, built with Fedora's macros, and in `make soak` also without. They run on Debian machines."""
 
 from __future__ import annotations
 

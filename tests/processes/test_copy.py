@@ -18,6 +18,7 @@ from gossipd.client.operations.signing import Signer
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.ctl.text import progress
 from tests.processes import test_rolling
+from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
 ctl = test_rolling.ctl
@@ -76,8 +77,9 @@ def signatures(monkeypatch):
     return made
 
 
-def test_the_largest_file_goes_only_to_members_that_lack_it(lab, ctl, paths, signatures):
-    content = source(FILE_BYTES_MAX)
+def test_a_large_file_goes_only_to_members_that_lack_it(lab, ctl, paths, signatures):
+    size, signed = sized((THREE_PIECES, 5), (FILE_BYTES_MAX, 26))
+    content = source(size)
     paths[0].write_bytes(content)
     paths[1].write_bytes(b"old")
     code, document, outputs, err = copy(ctl, "--backup", "--check=test -s {}")
@@ -87,7 +89,7 @@ def test_the_largest_file_goes_only_to_members_that_lack_it(lab, ctl, paths, sig
     assert "piece 1" not in lab.agents["web1"].log_text()
     for agent in lab.agents.values():
         assert b64encode(content[PIECE_BYTES:][:12]).decode() not in agent.log_text()
-    assert (len(signatures), copy(ctl)[0], len(signatures)) == (26, 0, 27)
+    assert (len(signatures), copy(ctl)[0], len(signatures)) == (signed, 0, signed + 1)
 
 
 def test_a_small_file_is_one_query_and_batches_share_the_signatures_of_a_large_one(ctl, paths, signatures, monkeypatch):

@@ -17,7 +17,7 @@ import pytest
 from tests.support.processes import ROOT, die_with_parent
 from tests.support.require import ROUNDS
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.library]
 
 LIVES = 8 * ROUNDS
 UP_S = 0.5  # the usual time for a daemon to start

@@ -18,6 +18,8 @@ from gossipd.core.wire.packet import Envelope, wrap_compressed
 from gossipd.core.wire.secure import Keyring
 from tests.support.processes import GOSSIP_PORT, ROOT, WAIT_S, Gossipd, Lab, wait_until, wait_until_all_alive
 
+pytestmark = pytest.mark.library
+
 KEY, NEW_KEY = bytes(range(32)), bytes(range(32, 64))
 
 LAUNCHER = """#!{python}

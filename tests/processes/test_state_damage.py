@@ -16,6 +16,7 @@ from gossipd.core.wire.packet import Envelope
 from gossipd.core.wire.secure import Keyring
 from tests.interop.test_lock_out import FIRST, NEW, add, home, keys, start, stop, text
 from tests.support.processes import GOSSIP_PORT, GOSSIPCTL, wait_until, wait_until_all_alive
+from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
 
@@ -34,7 +35,7 @@ def invite(peer, node):
     assert status == 0, errors
 
 
-@pytest.fixture(params=["invited", "replaced"])
+@pytest.fixture(params=sized(["replaced"], ["invited", "replaced"]))
 def crashed(request, lab, monkeypatch):
     """Return a peer and a drained node, both killed. The node's settings have no key, or one that was replaced."""
     peer = lab.gossipd("peer", key=text(NEW))

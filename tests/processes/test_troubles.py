@@ -14,6 +14,7 @@ import pytest
 
 from tests.support.processes import wait_until_all_alive
 from tests.support.require import need_iptables, need_program
+from tests.support.slow import sized
 from tests.troubles.rows import ROWS, Row
 from tests.troubles.runner import LATE, REPAIRED, REPAIRED_S, Trial, healthy_cluster, not_right
 
@@ -34,6 +35,7 @@ SAMPLE = (
     "handler-fails",
     "service-shut-down",
     "signers-removed",
+    *sized((), ("docker0", "tcp-in", "round-trip-600ms", "cut-cable", "serf-paused", "no-key", "udp-pair", "crash")),
 )
 # The machine whose name is cloned does not report that yet, which the table counts as silent.
 NOT_ASKED = {"cloned-machine": ("g3",)}

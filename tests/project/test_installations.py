@@ -11,6 +11,7 @@ import pytest
 
 from tests.project.test_packaging import BUILT_VERSION, PLAIN, build, make_clone, make_venv
 from tests.support.processes import Lab, wait_until_all_alive
+from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
 
@@ -63,7 +64,7 @@ def install(kind, directory):
     return python.parent
 
 
-@pytest.mark.parametrize("kind", ["wheel", "sdist", "git"])
+@pytest.mark.parametrize("kind", sized(["sdist"], ["wheel", "sdist", "git"]))
 def test_an_installation_runs_a_cluster(kind, tmp_path):
     programs = install(kind, tmp_path)
     assert run(programs / "gossipd", "--version") == f"gossipd {BUILT_VERSION}\n"

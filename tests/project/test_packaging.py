@@ -25,6 +25,8 @@ from tests.support.paths import ROOT
 from tests.support.processes import Lab, wait_until
 from tests.support.require import need, need_program
 
+pytestmark = pytest.mark.library
+
 UNIT = ROOT / "systemd/gossipd.service"
 HANDLERS = ROOT / "systemd/gossipd-handlers.service"
 HANDLERS_SOCKET = ROOT / "systemd/gossipd-handlers.socket"

@@ -12,6 +12,8 @@ from tests.conftest import SLOW_LIMIT_S
 from tests.support.paths import ROOT
 from tests.support.require import need_program, need_root
 
+pytestmark = pytest.mark.library
+
 HANGING = """
 import signal, time
 import pytest

@@ -22,7 +22,7 @@ from gossipd.errors import WireError
 from tests.support.require import ROOT
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.library]
 
 REFUSALS = 100_000
 GROWTH_KB_MAX = 8 * 1024  # Leaking the 1000 bytes of each input would add 100 MB.
