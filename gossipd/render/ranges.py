@@ -121,7 +121,7 @@ class RangeUses(NodeTransformer):
 
     def __init__(self, tree: nodes.Template) -> None:
         self._tags_by_variable: dict[str, set[str]] = {}
-        self._all_tags = self._tags_in(tree)
+        self._bound_tags = self._tags_in(nodes.List(list(_bound_values(tree))))
 
     def visit_Assign(self, assignment: nodes.Assign) -> nodes.Node:
         self.generic_visit(assignment)
@@ -134,10 +134,10 @@ class RangeUses(NodeTransformer):
         if not (isinstance(call.node, nodes.Name) and call.node.name == "range"):
             return call
         length = nodes.List(_length_terms(call))
-        if variables := {name.name for name in length.find_all(nodes.Name)}:
+        if length.find(nodes.Name):
             tags = self._tags_in(length)
-            if variables - self._tags_by_variable.keys():  # Its origin is unknown, as with the argument of a macro.
-                tags.update(self._all_tags)
+            if _variables(length) - self._tags_by_variable.keys():  # Its origin is unknown, as in a macro.
+                tags.update(self._bound_tags)
             return _filtered(call, self.VARIABLE_FILTER, *sorted(tags))
         return call
 
@@ -159,6 +159,20 @@ class RangeUses(NodeTransformer):
         if name := tag_name(expression):
             return {name}
         return {name for child in expression.iter_child_nodes(exclude=("test",)) for name in self._tags_in(child)}
+
+
+def _bound_values(tree: nodes.Template) -> Iterator[nodes.Node]:
+    """Yield the expressions that a variable or an argument can get its value from."""
+    for node in tree.find_all((nodes.Assign, nodes.With, nodes.For, nodes.Macro, nodes.Call)):
+        yield from node.iter_child_nodes(exclude=("body", "else_", "test"))
+    yield from tree.find_all(nodes.AssignBlock)
+
+
+def _variables(expression: nodes.Node) -> set[str]:
+    """Return the variables in an expression, except the members whose tags it reads."""
+    if isinstance(expression, nodes.Name):
+        return {expression.name}
+    return set() if tag_name(expression) else set().union(*map(_variables, expression.iter_child_nodes()))
 
 
 def _length_terms(call: nodes.Call) -> list[nodes.Node]:

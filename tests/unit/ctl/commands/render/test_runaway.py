@@ -173,6 +173,19 @@ def test_a_member_whose_tag_makes_a_range_too_long_is_left_out(body, value):
     assert (text, list(left_out)) == ("23", ["web1"])
 
 
+@pytest.mark.parametrize(
+    "body",
+    [
+        "{{ m.tags.n }}\n{{ range(m.tags.k | int * 1000) | max }}",
+        "{% set n = m.tags.n %}{{ n }}\n{{ range(m.tags.k | int * 1000) | max }}",
+        "{% macro f(k) %}{{ range(k) | max }}{% endmacro %}\n{{ m.tags.n }} {{ f(300000) }}",
+    ],
+)
+def test_a_large_tag_that_is_only_printed_leaves_no_member_out(body):
+    source = template("{% for m in members %}" + body + "{% endfor %}")
+    assert source.render([{"name": "web", "tags": {"n": "5000000", "k": "300"}}]).split() == ["5000000", "299999"]
+
+
 def test_an_unrelated_tag_is_not_blamed_for_a_range():
     with pytest.raises(LimitExceeded):
         template("{% set n = 10**10 %}{{ members[0].tags.n }} {{ range(n) | list }}").render(members("5000000"))
