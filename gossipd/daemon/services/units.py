@@ -93,7 +93,7 @@ def direct_dependency_advice(unit: str) -> str:
 
 def _unit_files(unit: str) -> list[str]:
     """Return the file and the drop-ins of the unit or its template, without those that others override."""
-    names = unit, re.sub("@.*", "@", unit)
+    names = dict.fromkeys([unit, re.sub("@.*", "@", unit)])
     bases = [f"{directory}/{name}.service" for name in names for directory in UNIT_DIRECTORIES]
     drop_ins = {os.path.basename(path): path for base in reversed(bases) for path in glob(f"{escape(base)}.d/*.conf")}
     return [*filter(os.path.exists, bases)][:1] + [*drop_ins.values()]
