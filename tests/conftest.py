@@ -36,10 +36,10 @@ FOLDER_LIMITS_S = {"tests/packages/": 900, "tests/soak/": 3600}
 """All tests in these folders are slow, and have these limits instead. They have make targets of their own."""
 FIRST = (
     "tests/interop/",
+    "tests/packages/test_readme.py",
     "tests/packages/test_commands.py",
     "tests/packages/test_pages.py",
     "tests/packages/test_resolvers.py",
-    "tests/packages/test_readme.py",
     "tests/packages/test_packages.py",
     "tests/processes/",
     "tests/sim/",
@@ -47,7 +47,7 @@ FIRST = (
 """The long tests, which start early and in this order. They are spread over all workers unless they share a fixture."""
 FILES_BETWEEN = 3
 """This many other files run between two of those, so that the workers do not all wait for processes at once."""
-FORKING = ("tests/unit/daemon/handlers/", "tests/unit/daemon/settings/")
+FORKING = ("tests/unit/daemon/handlers/", "tests/unit/daemon/settings/", "tests/unit/ctl/commands/test_destinations.py")
 """These come first among the other files. They fork their worker for each script, which gets slower as it grows."""
 
 
