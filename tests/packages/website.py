@@ -13,7 +13,7 @@ import dns.query
 
 from gossipd.config.sections import DNS_PORT
 from tests.packages.guides import follow
-from tests.soak.balancing import REQUEST_TIMEOUT_S, Load, request
+from tests.soak.balancing import RATE, REQUEST_TIMEOUT_S, Load, request
 from tests.support.booted import Booted, Machine
 from tests.support.pages import commands_in, text_of
 from tests.support.processes import wait_until
@@ -78,10 +78,10 @@ class Site:
         wait_until(found_all, lambda: f"requests go to {[(one.name, web) for one, web in missing]}", WITHIN_S)
 
     @contextmanager
-    def under_load(self) -> Iterator[dict[str, Load]]:
+    def under_load(self, rate: float = RATE) -> Iterator[dict[str, Load]]:
         """Send requests during the block, and until all servers are in use again. Yield the loads by balancer."""
         with ExitStack() as stack:
-            yield {one.name: stack.enter_context(Load(self.lb.host, one.host.host)) for one in self.balancers}
+            yield {one.name: stack.enter_context(Load(self.lb.host, one.host.host, rate)) for one in self.balancers}
             self.wait_until_balanced()
 
     def addresses(self, service: str) -> set[str]:
