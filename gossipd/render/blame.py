@@ -20,7 +20,7 @@ from typing import Any
 import jinja2
 
 from gossipd.render.environment import PLAIN_WORD, MissingTag, MissingTagError, Record, Tags, Trace
-from gossipd.render.ranges import RangeTooLong
+from gossipd.render.ranges import RangeTooLong, large_number
 
 # These errors depend on a value rather than on its type.
 VALUE_ERRORS = (jinja2.UndefinedError, ValueError, ArithmeticError)
@@ -58,6 +58,11 @@ def _why_unsuitable(tags: Tags, key: str, error: Exception) -> str:
         if isinstance(error, (OverflowError, ValueError)) and not math.isfinite(float(text)):
             return f'the tag "{key}" is not a finite number'
     return ""
+
+
+def with_small_tags(member: Record) -> Record:
+    """Return a copy of `member` in which no tag is large enough to be blamed for a long range."""
+    return {**member, "tags": {key: "1" if large_number(text) else text for key, text in member["tags"].items()}}
 
 
 def blame_for_unsafe(

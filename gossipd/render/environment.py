@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial, wraps
 from inspect import currentframe
@@ -21,8 +20,7 @@ from jinja2 import nodes
 from jinja2.visitor import NodeTransformer
 
 from gossipd.client.blocking import ClientError
-from gossipd.render.limits import RANGE_ITEMS_MAX
-from gossipd.render.ranges import LongRange, RangeTooLong, RangeUses, before_all_steps, template_range
+from gossipd.render.ranges import LongRange, RangeTooLong, RangeUses, before_all_steps, large_number, template_range
 
 # Text that needs no quoting in any common configuration format.
 PLAIN_WORD = re.compile(r"[\w.:/@+,=~\[\]-]*", re.ASCII)
@@ -70,6 +68,7 @@ class Trace:
     error: Exception | None = None
     missing: dict[str, str] = field(default_factory=dict)  # A message for each member whose missing tag was printed.
     unsafe: dict[str, str] = field(default_factory=dict)  # A message for each printed text that is no plain word.
+    own_lengths: set[int] = field(default_factory=set)  # The lengths of the long ranges that no tag has caused.
     _reads: dict[tuple[str, str], Tags] = field(default_factory=dict)
 
     def note_read(self, tags: Tags, key: str) -> None:
@@ -83,18 +82,19 @@ class Trace:
 
     def blame_for_range(self, numbers: range, keys: tuple[str, ...]) -> None:
         """Raise RangeTooLong for a tag that reaches the limit by itself, and is a bound or else one of the `keys`."""
+        length = (numbers.stop - numbers.start) // numbers.step  # `len` can overflow.
+        if length in self.own_lengths:
+            return
         suspects = []
         for tags, key in reversed(self.reads()):
-            text = dict.get(tags, key, "")
-            with suppress(ValueError, OverflowError):
-                number = int(text) if text.isdecimal() else int(float(text))
-                if abs(number) >= RANGE_ITEMS_MAX:
-                    if number in (numbers.start, numbers.stop):
-                        raise RangeTooLong(tags.member_name, key)
-                    if key in keys:
-                        suspects.append(RangeTooLong(tags.member_name, key))
+            if number := large_number(dict.get(tags, key, "")):
+                if number in (numbers.start, numbers.stop):
+                    raise RangeTooLong(tags.member_name, key)
+                if key in keys:
+                    suspects.append(RangeTooLong(tags.member_name, key))
         if suspects:
             raise suspects[0]
+        self.own_lengths.add(length)
 
 
 class Fields(dict[str, Any]):

@@ -2,12 +2,14 @@
 
 The steps count against the limits in `limits.py`, like any other work. Those fail the whole file, however, which one
 member must not be able to cause. So if a range has its length from a member's tag, only RANGE_ITEMS_MAX steps are
-allowed, and beyond them that member is left out.
+allowed, and beyond them that member is left out. The syntax shows which tags the length may come from. They are not
+blamed if the template steps through an equally long range when no tag is large.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from itertools import chain
 from typing import Any
 
@@ -19,6 +21,8 @@ from gossipd.render.syntax import tag_name
 
 # Like a loop, these filters take all items. Some reserve the memory for them before the first step.
 EXHAUSTING_FILTERS = ("list", "sort", "slice", "groupby", "join", "sum", "min", "max")
+# These take items only as their own results are taken.
+LAZY_FILTERS = ("reverse", "map", "select", "reject", "selectattr", "rejectattr", "unique", "batch")
 
 
 class RangeTooLong(Exception):
@@ -98,6 +102,15 @@ class LongRange(Sequence[int]):
         return repr(self.numbers)
 
 
+def large_number(text: str) -> int | None:
+    """Return the number in a tag if it reaches the limit by itself."""
+    with suppress(ValueError, OverflowError):
+        number = int(text) if text.isdecimal() else int(float(text))
+        if abs(number) >= RANGE_ITEMS_MAX:
+            return number
+    return None
+
+
 def template_range(*bounds: int) -> Sequence[int]:
     return _interruptible(range(*bounds), None)
 
@@ -143,14 +156,21 @@ class RangeUses(NodeTransformer):
 
     def visit_For(self, loop: nodes.For) -> nodes.Node:
         self.generic_visit(loop)
-        loop.iter = _filtered(loop.iter, self.ALL_STEPS_FILTER)
+        loop.iter = self._exhausted(loop.iter)
         return loop
 
     def visit_Filter(self, call: nodes.Filter) -> nodes.Node:
         self.generic_visit(call)
         if call.node and call.name in EXHAUSTING_FILTERS:
-            call.node = _filtered(call.node, self.ALL_STEPS_FILTER)
+            call.node = self._exhausted(call.node)
         return call
+
+    def _exhausted(self, items: nodes.Node) -> nodes.Filter:
+        """Add ALL_STEPS_FILTER to the source of `items`, which may lie behind lazy filters."""
+        if isinstance(items, nodes.Filter) and items.node and items.name in LAZY_FILTERS:
+            items.node = self._exhausted(items.node)
+            return items
+        return _filtered(items, self.ALL_STEPS_FILTER)
 
     def _tags_in(self, expression: nodes.Node) -> set[str]:
         """Return the tags that an expression reads, directly or through variables, except in conditions."""

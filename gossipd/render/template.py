@@ -7,16 +7,18 @@ again without that member. Every other error is a TemplateBug, which stops the u
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from traceback import extract_tb
 from typing import NamedTuple
 
 import jinja2
 from jinja2 import nodes
 
-from gossipd.render.blame import blame_for_error, blame_for_unsafe
+from gossipd.render.blame import blame_for_error, blame_for_unsafe, with_small_tags
 from gossipd.render.environment import Environment, Fields, LimitExceeded, Missing, Record, Tags, TemplateBug, Trace
 from gossipd.render.limits import Overrun, join_output, run_limited
 from gossipd.render.managed_file import Rejected
+from gossipd.render.ranges import RangeTooLong
 from gossipd.render.syntax import strings_in, tags_computed_with, unquoted_values, yields_members
 
 NEEDS_BLOCK = "'own_words' exists only with the option --block of gossipctl render"
@@ -71,8 +73,19 @@ class Template:
         return BadValues({name: message}) if name else TemplateBug(message)
 
     def _trace(self, members: list[Record]) -> Trace:
-        """Render the template once, and return what has happened. Raises LimitExceeded."""
-        trace = self._environment.trace = Trace()
+        """Render the template, and return what has happened. Raises LimitExceeded."""
+        trace = self._run(members, Trace())
+        if isinstance(trace.error, RangeTooLong):
+            trial = Trace()
+            with suppress(LimitExceeded):
+                self._run(list(map(with_small_tags, members)), trial)
+            if trial.own_lengths - trace.own_lengths:
+                return self._run(members, Trace(own_lengths=trial.own_lengths))
+        return trace
+
+    def _run(self, members: list[Record], trace: Trace) -> Trace:
+        """Render the template once, and return `trace` with what has happened. Raises LimitExceeded."""
+        self._environment.trace = trace
         records = [Fields(member, member["name"], trace) for member in members]
         try:
             template = run_limited(lambda: self._environment.get_template(os.path.basename(self.path)))

@@ -107,7 +107,9 @@ def test_a_long_range_costs_only_the_work_that_is_done_with_it(expression, resul
     assert source.render(members("5000000")) == str(result)
 
 
-@pytest.mark.parametrize("filters", ["list | length", "reverse | list | length"])
+@pytest.mark.parametrize(
+    "filters", ["list | length", "reverse | list | length", "reverse | default([]) | list | length"]
+)
 def test_a_tag_may_cause_a_limited_number_of_steps(filters):
     source = template("{% for m in members %}{{ range(m.tags.n | int) | " + filters + " }}{% endfor %}")
     text, left_out = without_bad_values(members(str(RANGE_ITEMS_MAX), str(RANGE_ITEMS_MAX + 1)), source.render)
@@ -184,6 +186,40 @@ def test_a_member_whose_tag_makes_a_range_too_long_is_left_out(body, value):
 def test_a_large_tag_that_is_only_printed_leaves_no_member_out(body):
     source = template("{% for m in members %}" + body + "{% endfor %}")
     assert source.render([{"name": "web", "tags": {"n": "5000000", "k": "300"}}]).split() == ["5000000", "299999"]
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "{{ range(n, n + k) | max }}",
+        "{{ range(n, n + 150000 * members | length) | max }}",
+        "{% macro f(first, count) %}{{ first + range(count) | max }}{% endmacro %}{{ f(n, k) }}",
+    ],
+)
+def test_a_large_tag_that_does_not_change_the_length_leaves_no_member_out(body):
+    source = template("{% set k = 300000 %}{% for m in members %}{% set n = m.tags.n | int %}" + body + " {% endfor %}")
+    assert source.render(members("5000000", "7000000")).split() == ["5299999", "7299999"]
+
+
+@pytest.mark.parametrize(
+    "loop",
+    ["range(n)", "range([n, 10**8] | min)", "range(n) if range(n, n + k) | max", "range(n) if 1 in range(k * k)"],
+)
+def test_a_long_range_of_the_template_itself_does_not_excuse_a_tag(loop):
+    body = "{% set n = m.tags.n | int %}{% for i in (" + loop + ") %}{{ i }}{% endfor %}"
+    source = template("{% set k = 300000 %}{% for m in members %}" + body + "{% endfor %}")
+    text, left_out = without_bad_values(members("90000000000", "2", "90000000000"), source.render)
+    assert (text, list(left_out)) == ("01", ["web0", "web2"])
+
+
+@pytest.mark.parametrize("filters", ["reverse", "select('even') | map('string')", "batch(2)"])
+def test_a_member_is_left_out_before_its_loop_fills_the_file(monkeypatch, filters):
+    monkeypatch.setattr(limits, "OUTPUT_BYTES_MAX", 100)
+    source = template(
+        "{% for m in members %}{% for i in range(m.tags.n | int) | " + filters + " %}x" + "{% endfor %}" * 2
+    )
+    text, left_out = without_bad_values(members("1", "5000000"), source.render)
+    assert (text, list(left_out)) == ("x", ["web1"])
 
 
 def test_an_unrelated_tag_is_not_blamed_for_a_range():
