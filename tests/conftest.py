@@ -19,6 +19,7 @@ from tests.support import require
 from tests.support.alone import IN_BACKGROUND, pytest_runtest_protocol, runs_alone
 from tests.support.paths import ROOT
 from tests.support.require import MARK
+from tests.support.slow import IS_SOAK
 from tests.support.time_limit import pytest_timeout_cancel_timer, pytest_timeout_set_timer
 
 __all__ = ["pytest_runtest_protocol", "pytest_timeout_cancel_timer", "pytest_timeout_set_timer"]
@@ -63,8 +64,9 @@ def pytest_configure(config: Any) -> None:
 
 
 @pytest.hookimpl(tryfirst=True)  # This must run before pytest-xdist reads the groups.
-def pytest_collection_modifyitems(items: list[Any]) -> None:
+def pytest_collection_modifyitems(config: Any, items: list[Any]) -> None:
     """Move long tests to the front, group those that must run in one worker, and give slow ones more time."""
+    _select_soak_tests(config, items)
     for item in items:
         if runs_alone(item):
             item.add_marker(pytest.mark.xdist_group("alone"))
@@ -81,6 +83,16 @@ def pytest_collection_modifyitems(items: list[Any]) -> None:
     others = _positions([item for item in items if not item.nodeid.startswith(FIRST)], 1)
     items[:] = [item for _, item in sorted(long + others, key=lambda pair: pair[0])]
     items.sort(key=runs_alone)
+
+
+def _select_soak_tests(config: Any, items: list[Any]) -> None:
+    """Make the tests that are marked `soak` slow tests in `make soak`, and deselect them otherwise."""
+    marked = [item for item in items if item.get_closest_marker("soak")]
+    for item in marked:
+        item.add_marker(pytest.mark.slow)
+    if not IS_SOAK:
+        config.hook.pytest_deselected(items=marked)
+        items[:] = [item for item in items if item not in marked]
 
 
 def _positions(items: list[Any], step: int) -> list[tuple[int, Any]]:

@@ -7,7 +7,6 @@ import signal
 import pytest
 
 from tests.support.processes import wait_until, wait_until_all_see
-from tests.support.slow import slow
 
 PEERS = pytest.mark.parametrize("kind", ["gossipd", "serf"])
 
@@ -86,8 +85,9 @@ def test_a_waiting_event_is_on_the_disk_when_it_is_reported_as_sent(lab):
     assert ran_until(lab, b, "early3").count("early3") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("order", "expected"), [("lb a b c", "a b c new"), slow("a b c lb", "a b c new"), slow("b c lb", "a new")]
+    ("order", "expected"), [("lb a b c", "a b c new"), ("a b c lb", "a b c new"), ("b c lb", "a new")]
 )
 def test_after_a_start_a_file_gains_members_at_once_and_keeps_those_that_may_be_booting(lab, order, expected):
     agents = {name: machine(lab, name) for name in ("lb", "a", "b", "c")}

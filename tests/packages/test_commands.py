@@ -267,6 +267,7 @@ def test_a_background_job_outlives_the_handler_service(fleet):
     fleet.site.web1.wait("test -e /root/lived", WITHIN_S)
 
 
+@pytest.mark.soak
 def test_the_rolling_reboot_waits_for_a_machine_without_services_and_ends_with_the_users_own(fleet):
     lb, web1 = fleet.site.lb, fleet.site.web1
     web1.run("mv /etc/gossipd/web.toml /root; systemctl reload gossipd; systemctl disable gossipd-drain@nginx")

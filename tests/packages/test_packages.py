@@ -52,7 +52,10 @@ def files(machine: Machine) -> set[str]:
 
 @pytest.mark.parametrize(
     ("done", "system"),
-    [*((done, BASE) for done in sized(list(STATES)[::2], STATES)), ("systemctl enable --now gossipd", OLDEST)],
+    [
+        *((done, BASE) for done in sized(["systemctl enable --now gossipd", "systemctl mask gossipd"], STATES)),
+        ("systemctl enable --now gossipd", OLDEST),
+    ],
 )
 def test_the_service_keeps_the_admins_state_until_the_package_is_removed(boot, newer, done, system):
     (machine,) = boot("a", layers=[system])
@@ -185,6 +188,7 @@ def test_lintian_finds_no_error(packages):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.soak
 def test_the_build_is_reproducible(packages: list[Path], tmp_path):
     """The second build runs in another directory, at another time, and with another locale and time zone."""
     tree = tmp_path / "other"

@@ -15,6 +15,7 @@ from tests.bench.stand_in import StandIn
 from tests.packages.conftest import INSTALL, invocation
 from tests.support.paths import ROOT
 from tests.support.processes import wait_until
+from tests.support.slow import sized
 
 WITHIN_S = 30.0
 KEY = bytes(32)
@@ -168,7 +169,7 @@ def test_systemd_resolved_sends_only_the_two_zones_to_gossipd(machine):
     assert queued_bytes() > 0
 
 
-@pytest.mark.parametrize("resolver", ["dnsmasq", "unbound", "systemd-resolved"])
+@pytest.mark.parametrize("resolver", ["systemd-resolved", *sized([], ["dnsmasq", "unbound"])])
 def test_an_application_loses_no_lookup_through_reboots_and_a_restart_of_gossipd(boot, installed, resolver):
     app, db = boot("app", "db", layers=installed)
     db.write("/etc/gossipd/node.toml", 'node.tags."service:db" = "5432"')

@@ -76,7 +76,7 @@ def benchmark(*options: str) -> dict[str, tuple[float, float]]:
     return {label: (float(serf.replace(",", "")), float(ours.replace(",", ""))) for label, serf, ours in rows}
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_benchmark_measures_every_row_for_serf_and_gossipd():
     figures = benchmark()
     assert list(figures) == [row.label for row in ROWS.values()]
@@ -88,14 +88,14 @@ def test_single_rows_can_be_selected():
     assert list(benchmark("--rows", "join")) == [ROWS["join"].label]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_rows_of_the_fleet_are_measured_on_request():
     figures = benchmark("--fleet", "--fleet-size", "3")
     assert list(figures) == [row.label for row in FLEET_ROWS.values()]
     assert min(figures[FLEET_ROWS["rack"].label]) > 2.0, "a refused port would have been noticed sooner"
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_partition_stops_udp_and_tcp_only_between_the_sides():
     need_iptables("the benchmark")
     assert output_of("-c", OBSERVE_PARTITION).split() == ["True", "False", "False", "True"] * 2 + ["True"] * 8
@@ -125,7 +125,7 @@ def test_lists_that_are_right_at_once_are_also_read_again(monkeypatch):
     assert relapsing.statuses == []
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_sender_learns_nothing_about_a_silent_machine():
     need_iptables("the benchmark")
     refused = ["ConnectionRefusedError"] * 2
@@ -172,12 +172,12 @@ def test_the_benchmark_of_long_outputs_meets_its_targets_in_a_small_cluster(name
     assert outputs.MISSED not in "".join(row), row
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_benchmark_of_changes_sees_them_in_dns_and_goes_through_all_phases():
     assert scale.change_cpu_s(300, changes=4) > 0
     assert len(scale.longest_pauses(300, phase_s=0.5)) == 5
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_benchmark_of_the_api_sees_each_change_and_fills_its_column():
     assert len(api.measure(("web", "db"), members=20, idle_s=0.1, flood=2)) == 6

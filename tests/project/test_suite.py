@@ -70,6 +70,22 @@ def test_a_test_that_hangs_fails_under_its_name_and_the_run_goes_on(tmp_path):
     assert "2 failed, 1 passed" in done.stdout and "has not ended within 0.5 s" in done.stdout
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_soak", [False, True])
+def test_only_make_soak_selects_the_tests_with_its_marker(is_soak):
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "--collect-only",
+        "-qm",
+        "soak and slow",
+        "tests/sim/test_determinism.py",
+    ]
+    done = subprocess.run(command, cwd=ROOT, env={"GOSSIPD_TEST_SOAK": "1"} if is_soak else {})
+    assert done.returncode == (pytest.ExitCode.OK if is_soak else pytest.ExitCode.NO_TESTS_COLLECTED)
+
+
 def test_a_quick_test_has_the_default_limit(request):
     assert 0 < float(request.config.getini("timeout")) < SLOW_LIMIT_S
     assert request.node.get_closest_marker("timeout") is None

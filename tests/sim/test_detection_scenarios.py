@@ -21,13 +21,18 @@ def test_a_silent_machine_is_soon_known_to_all_in_the_smallest_clusters(nodes):
 
 
 @pytest.mark.slow
+def test_a_silent_machine_is_known_to_all():
+    passing_run("silence")
+
+
+@pytest.mark.soak
 def test_a_silent_machine_is_known_to_all_within_4_5_s_on_average():
     """A trial takes 4.2 s with a standard deviation of 1 s, so the limit is three standard errors above 100 trials."""
     assert mean(number(passing_run("silence", seed=seed), "mean_s") for seed in range(1, 6)) <= 4.5
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("nodes", "seed"), [(2, 1), (3, 1), (20, 1), (20, 2)])
+@pytest.mark.parametrize(("nodes", "seed"), [(2, 1), (3, 1), (20, 1), *sized([], [(20, 2)])])
 def test_a_link_may_be_down_for_3_s(nodes, seed):
     passing_run("short-outages", nodes=nodes, seed=seed)
 

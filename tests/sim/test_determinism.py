@@ -19,7 +19,7 @@ from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
 
-SCENARIOS = ("mess", "events", "rotation", "all-down", "namesakes-meet")
+SCENARIOS = ("mess", *sized((), ("events", "rotation", "all-down", "namesakes-meet")))
 ARGUMENTS = ("-m", "tests.sim", "--seed", "1", "--nodes", "8", "--seconds", "30", "--scenario")
 PYTHONS = (
     "python3",
@@ -70,11 +70,12 @@ def test_another_python_or_msgpack_changes_nothing(scenario: str) -> None:
     assert set(digests.values()) == {digest_here(scenario)}, digests
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", ["joins", "crashes", "corruption", "query-relays", "clocks-kept"])
 def test_a_run_can_be_repeated_within_a_process(name: str) -> None:
     def digest(seed: int) -> str:
         trace = Trace()
-        play(name, Settings(seed=seed, nodes=sized(6, 10), trace=trace))
+        play(name, Settings(seed=seed, nodes=10, trace=trace))
         return trace.hexdigest()
 
     assert digest(1) == digest(1) != digest(2)

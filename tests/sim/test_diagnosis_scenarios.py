@@ -51,7 +51,7 @@ def test_background_checks_stay_within_their_limit():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("title", ["TCP closed", "MTU", "UDP closed", "10 % loss", "600 ms"])
+@pytest.mark.parametrize("title", ["TCP closed", "10 % loss", *sized([], ["MTU", "UDP closed", "600 ms"])])
 def test_a_fault_is_found_unasked_and_status_then_shows_it_on_any_member_of_a_larger_cluster(title):
     fault = FAULTS[title]
     world = new_cluster(seed=1, nodes=16)

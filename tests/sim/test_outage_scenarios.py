@@ -14,12 +14,12 @@ from tests.support.slow import seeds, sized, slow
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("nodes", "seed"), [(30, 1), (30, 2), (30, 3), (sized(50, 100), 1)])
+@pytest.mark.parametrize(("nodes", "seed"), sized([(50, 1)], [(30, 1), (30, 2), (30, 3), (100, 1)]))
 def test_a_healing_partition_fails_no_member_on_its_own_side(nodes, seed):
     passing_run("healing", nodes=nodes, seed=seed)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_it_would_if_dead_messages_were_believed(monkeypatch):
     monkeypatch.setattr(ClaimVerifier, "_verify_death", lambda self, member, *claim: self._states.on_dead(*claim))
     monkeypatch.setattr(ClaimVerifier, "_was_just_unreachable", lambda self, name, now: False)
@@ -41,11 +41,11 @@ def test_a_lost_rack_is_soon_known_to_all():
     assert number(passing_run("third-lost"), "all_know_after_s") <= 9.0
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_groups_of_any_size_are_soon_known_to_all():
     """The limits are the targets for 300 nodes, which take too long to simulate here."""
     fact = "all_know_after_s"
-    nodes = sized(30, 60)
+    nodes = 60
     assert median_of(fact, (passing_run("tenth-lost", nodes=nodes, seed=seed) for seed in range(1, 6))) <= 8.0
     assert median_of(fact, (passing_run("third-lost", nodes=nodes, seed=seed) for seed in range(1, 6))) <= 9.0
     assert median_of(fact, (passing_run("half-lost", nodes=nodes, seed=seed) for seed in range(1, 6))) <= 12.0

@@ -13,7 +13,7 @@ from tests.sim.test_scenarios import passing_run
 from tests.support.slow import sized
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_events_cost_a_small_cluster_at_most_half_more_packets_than_with_memberlist_at_any_rate() -> None:
     passing_run("event-rates", nodes=5)
 

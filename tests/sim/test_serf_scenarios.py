@@ -26,7 +26,9 @@ def test_every_node_hears_every_event_once_though_packets_are_lost_and_doubled(s
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("nodes, loss, packets", [(5, 0.0, 2.0), (5, 0.05, 2.0), (8, 0.05, 6.0), (20, 0.0, 10.5)])
+@pytest.mark.parametrize(
+    "nodes, loss, packets", [(5, 0.0, 2.0), (8, 0.05, 6.0), *sized([], [(5, 0.05, 2.0), (20, 0.0, 10.5)])]
+)
 def test_steady_events_share_packets_and_the_first_after_a_pause_leaves_at_once(nodes, loss, packets):
     run = passing_run("steady-events", nodes=nodes, loss=loss)
     assert number(run, "median_s_at_1") < 0.01

@@ -9,6 +9,8 @@ import pytest
 
 T = TypeVar("T")
 
+IS_SOAK = bool(os.environ.get("GOSSIPD_TEST_SOAK"))
+
 
 def slow(*values: object) -> object:
     """Return a set of parameters that only `make test-all` runs."""
@@ -17,7 +19,7 @@ def slow(*values: object) -> object:
 
 def sized(usual: T, soak: T) -> T:
     """Return the size or the list of variants of an expensive test. `make soak` gets the larger one."""
-    return soak if os.environ.get("GOSSIPD_TEST_SOAK") else usual
+    return soak if IS_SOAK else usual
 
 
 def seeds(count: int) -> list[object]:
