@@ -68,7 +68,8 @@ class Trace:
     error: Exception | None = None
     missing: dict[str, str] = field(default_factory=dict)  # A message for each member whose missing tag was printed.
     unsafe: dict[str, str] = field(default_factory=dict)  # A message for each printed text that is no plain word.
-    own_lengths: set[int] = field(default_factory=set)  # The lengths of the long ranges that no tag has caused.
+    # The call and the length of each long range that no tag has caused.
+    own_ranges: set[tuple[str, int]] = field(default_factory=set)
     _reads: dict[tuple[str, str], Tags] = field(default_factory=dict)
 
     def note_read(self, tags: Tags, key: str) -> None:
@@ -80,10 +81,10 @@ class Trace:
         """Return the tags that were looked up, in the order of their latest use."""
         return [(tags, key) for (_, key), tags in self._reads.items()]
 
-    def blame_for_range(self, numbers: range, keys: tuple[str, ...]) -> None:
+    def blame_for_range(self, numbers: range, call: str, keys: tuple[str, ...]) -> None:
         """Raise RangeTooLong for a tag that reaches the limit by itself, and is a bound or else one of the `keys`."""
         length = (numbers.stop - numbers.start) // numbers.step  # `len` can overflow.
-        if length in self.own_lengths:
+        if (call, length) in self.own_ranges:
             return
         suspects = []
         for tags, key in reversed(self.reads()):
@@ -94,7 +95,7 @@ class Trace:
                     suspects.append(RangeTooLong(tags.member_name, key))
         if suspects:
             raise suspects[0]
-        self.own_lengths.add(length)
+        self.own_ranges.add((call, length))
 
 
 class Fields(dict[str, Any]):
@@ -233,10 +234,10 @@ class Environment(jinja2.Environment):
         self.filters[RangeUses.VARIABLE_FILTER] = self._with_blame
         self.filters[RangeUses.ALL_STEPS_FILTER] = before_all_steps
 
-    def _with_blame(self, value: object, *keys: str) -> object:
+    def _with_blame(self, value: object, call: str, *keys: str) -> object:
         """Let a long range find the member that has caused its length, with `Trace.blame_for_range`."""
         if isinstance(value, LongRange):
-            return LongRange(value.numbers, partial(self.trace.blame_for_range, value.numbers, keys))
+            return LongRange(value.numbers, partial(self.trace.blame_for_range, value.numbers, call, keys))
         return value
 
     @jinja2.pass_context  # Without this, Jinja2 would evaluate constants only once, when it compiles them.

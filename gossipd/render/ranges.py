@@ -3,7 +3,7 @@
 The steps count against the limits in `limits.py`, like any other work. Those fail the whole file, however, which one
 member must not be able to cause. So if a range has its length from a member's tag, only RANGE_ITEMS_MAX steps are
 allowed, and beyond them that member is left out. The syntax shows which tags the length may come from. They are not
-blamed if the template steps through an equally long range when no tag is large.
+blamed if the same range is equally long when no tag is large.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ def before_all_steps(items: object) -> object:
 class RangeUses(NodeTransformer):
     """Adds filters to a template where a range gets variable bounds, and where all items of a value are taken."""
 
-    VARIABLE_FILTER = "_variable_range"  # Its arguments are the names of the tags that the length is computed from.
+    VARIABLE_FILTER = "_variable_range"  # Its arguments are the call, and the tags that the length is computed from.
     ALL_STEPS_FILTER = "_all_steps"
 
     def __init__(self, tree: nodes.Template) -> None:
@@ -151,7 +151,7 @@ class RangeUses(NodeTransformer):
             tags = self._tags_in(length)
             if _variables(length) - self._tags_by_variable.keys():  # Its origin is unknown, as in a macro.
                 tags.update(self._bound_tags)
-            return _filtered(call, self.VARIABLE_FILTER, *sorted(tags))
+            return _filtered(call, self.VARIABLE_FILTER, repr(call), *sorted(tags))
         return call
 
     def visit_For(self, loop: nodes.For) -> nodes.Node:

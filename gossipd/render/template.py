@@ -7,7 +7,6 @@ again without that member. Every other error is a TemplateBug, which stops the u
 from __future__ import annotations
 
 import os
-from contextlib import suppress
 from traceback import extract_tb
 from typing import NamedTuple
 
@@ -49,6 +48,7 @@ class Template:
         self._environment = Environment(os.path.dirname(path) or ".")
         self._environment.auto_reload = False  # All passes must use the same version of a file that is being saved.
         self._own_words = Missing(NEEDS_BLOCK, exc=TemplateBug) if own_words is None else own_words
+        self._has_trial_overrun = False
 
     def render(self, members: list[Record]) -> str:
         """Render the template for `members`. Raises TemplateBug or BadValues."""
@@ -75,12 +75,13 @@ class Template:
     def _trace(self, members: list[Record]) -> Trace:
         """Render the template, and return what has happened. Raises LimitExceeded."""
         trace = self._run(members, Trace())
-        if isinstance(trace.error, RangeTooLong):
-            trial = Trace()
-            with suppress(LimitExceeded):
-                self._run(list(map(with_small_tags, members)), trial)
-            if trial.own_lengths - trace.own_lengths:
-                return self._run(members, Trace(own_lengths=trial.own_lengths))
+        if isinstance(trace.error, RangeTooLong) and not self._has_trial_overrun:
+            try:
+                trial = self._run(list(map(with_small_tags, members)), Trace())
+                if trial.own_ranges - trace.own_ranges:
+                    return self._run(members, Trace(own_ranges=trial.own_ranges))
+            except LimitExceeded:
+                self._has_trial_overrun = True  # The blame stands, and a trial for each further member costs too much.
         return trace
 
     def _run(self, members: list[Record], trace: Trace) -> Trace:

@@ -12,7 +12,6 @@ from tests.support.require import need_netns
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.soak
 def test_no_request_fails_while_servers_die_leave_and_are_replaced():
     need_netns(WHAT)
     (figures,) = balance("gossipd", pause_s=0.5, added=2, flaps=1)

@@ -15,6 +15,7 @@ import pytest
 
 from gossipd.ctl.commands.render.rejections import render_without_rejected, without_bad_values
 from gossipd.render import environment, limits
+from gossipd.render.blame import with_small_tags
 from gossipd.render.environment import QUOTED_CHARACTERS_MAX, LimitExceeded, TemplateBug
 from gossipd.render.limits import MIB, RANGE_ITEMS_MAX
 from gossipd.render.managed_file import CheckFailed
@@ -203,7 +204,12 @@ def test_a_large_tag_that_does_not_change_the_length_leaves_no_member_out(body):
 
 @pytest.mark.parametrize(
     "loop",
-    ["range(n)", "range([n, 10**8] | min)", "range(n) if range(n, n + k) | max", "range(n) if 1 in range(k * k)"],
+    [
+        "range(n)",
+        "range([n, k] | min) if range(k) | max",
+        "range(n) if range(n, n + k) | max",
+        "range(n) if 1 in range(k * k)",
+    ],
 )
 def test_a_long_range_of_the_template_itself_does_not_excuse_a_tag(loop):
     body = "{% set n = m.tags.n | int %}{% for i in (" + loop + ") %}{{ i }}{% endfor %}"
@@ -220,6 +226,14 @@ def test_a_member_is_left_out_before_its_loop_fills_the_file(monkeypatch, filter
     )
     text, left_out = without_bad_values(members("1", "5000000"), source.render)
     assert (text, list(left_out)) == ("x", ["web1"])
+
+
+def test_a_trial_that_exceeds_a_limit_excuses_nobody_and_is_not_repeated(monkeypatch):
+    tried = []
+    monkeypatch.setattr("gossipd.render.template.with_small_tags", lambda m: tried.append(m) or with_small_tags(m))
+    source = template("{% for m in members %}{{ range([m.tags.n | int, 1] | min * 10**9) | list }}{% endfor %}")
+    text, left_out = without_bad_values(members("5000000", "0", "5000000"), source.render)
+    assert (text, list(left_out), len(tried)) == ("[]", ["web0", "web2"], 3)
 
 
 def test_an_unrelated_tag_is_not_blamed_for_a_range():
