@@ -53,7 +53,7 @@ def files(machine: Machine) -> set[str]:
 @pytest.mark.parametrize(
     ("done", "system"),
     [
-        *((done, BASE) for done in sized(["systemctl enable --now gossipd", "systemctl mask gossipd"], STATES)),
+        *((done, BASE) for done in sized(["true", "systemctl enable --now gossipd"], STATES)),
         ("systemctl enable --now gossipd", OLDEST),
     ],
 )
