@@ -8,6 +8,8 @@ import pytest
 
 from tests.support.processes import wait_until, wait_until_all_see
 
+pytestmark = pytest.mark.slow
+
 PEERS = pytest.mark.parametrize("kind", ["gossipd", "serf"])
 
 
@@ -85,7 +87,6 @@ def test_a_waiting_event_is_on_the_disk_when_it_is_reported_as_sent(lab):
     assert ran_until(lab, b, "early3").count("early3") == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("order", "expected"), [("lb a b c", "a b c new"), ("a b c lb", "a b c new"), ("b c lb", "a new")]
 )

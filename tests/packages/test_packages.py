@@ -115,10 +115,9 @@ def test_programs_can_import_the_client_and_the_launchers_ignore_other_copies(bo
     machine.run("gossipctl members && gossipd --version && systemctl restart gossipd")
 
 
-def test_the_packages_own_test_passes(boot):
+def test_the_packages_own_test_passes(boot, installed):
     """Run the package's autopkgtest script, which also works without autopkgtest."""
-    (machine,) = boot("a")
-    machine.run(INSTALL)
+    (machine,) = boot("a", layers=installed)
     machine.copy(ROOT / "packaging/debian/tests/smoke", "/root")
     machine.run("sh /root/smoke")
 

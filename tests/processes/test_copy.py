@@ -12,8 +12,8 @@ from random import Random
 
 import pytest
 
-from gossipd.client.operations import copy_pieces
-from gossipd.client.operations.copy_script import FILE_BYTES_MAX, PIECE_BYTES
+from gossipd.client.operations import copy_pieces, copy_script
+from gossipd.client.operations.copy_script import FILE_BYTES_MAX
 from gossipd.client.operations.signing import Signer
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.ctl.text import progress
@@ -25,6 +25,8 @@ ctl = test_rolling.ctl
 example = test_rolling.example
 
 NAMES = ("web1", "web2", "web3")
+FULL_PIECE_BYTES = copy_script.PIECE_BYTES
+PIECE_BYTES = sized(FULL_PIECE_BYTES // 16, FULL_PIECE_BYTES)
 THREE_PIECES = 2 * PIECE_BYTES + 1
 
 
@@ -38,6 +40,7 @@ def paths(lab, example, monkeypatch):
     )
     on, _, signers = example.split("\n")
     test_rolling.start_members(lab, f"{on}\nrun = {json.dumps(script)}\n{signers}", NAMES)
+    monkeypatch.setattr(copy_script, "PIECE_BYTES", PIECE_BYTES)
     monkeypatch.chdir(lab.directory)
     return [lab.directory / f"{name}.state/file" for name in NAMES]
 
@@ -77,8 +80,9 @@ def signatures(monkeypatch):
     return made
 
 
-def test_a_large_file_goes_only_to_members_that_lack_it(lab, ctl, paths, signatures):
-    size, signed = sized((THREE_PIECES, 5), (FILE_BYTES_MAX, 26))
+def test_a_large_file_goes_only_to_members_that_lack_it(lab, ctl, paths, signatures, monkeypatch):
+    monkeypatch.setattr(copy_script, "PIECE_BYTES", FULL_PIECE_BYTES)
+    size, signed = sized((2 * FULL_PIECE_BYTES + 1, 5), (FILE_BYTES_MAX, 26))
     content = source(size)
     paths[0].write_bytes(content)
     paths[1].write_bytes(b"old")
@@ -88,7 +92,7 @@ def test_a_large_file_goes_only_to_members_that_lack_it(lab, ctl, paths, signatu
     assert all(path.read_bytes() == content for path in paths) and not list(lab.directory.glob("*/gossipd-pieces*"))
     assert "piece 1" not in lab.agents["web1"].log_text()
     for agent in lab.agents.values():
-        assert b64encode(content[PIECE_BYTES:][:12]).decode() not in agent.log_text()
+        assert b64encode(content[FULL_PIECE_BYTES:][:12]).decode() not in agent.log_text()
     assert (len(signatures), copy(ctl)[0], len(signatures)) == (signed, 0, signed + 1)
 
 

@@ -16,6 +16,7 @@ from gossipd.client.operations import readiness
 from gossipd.ctl.main import main
 from tests.support.paths import ROOT
 from tests.support.processes import GOSSIPCTL, WAIT_S, Gossipd, Lab, wait_until, wait_until_all_alive
+from tests.support.slow import sized
 from tests.support.ssh_keys import make_keys
 
 
@@ -147,7 +148,7 @@ def test_a_run_outlasts_a_restart_of_its_daemon_and_a_second_run_is_warned(lab):
 @pytest.mark.parametrize(
     ("line", "script", "status", "text"),
     [
-        ("exec --batch=1 --pause=0", "seq 5000", 0, " 1234\n"),
+        *sized([], [("exec --batch=1 --pause=0", "seq 5000", 0, " 1234\n")]),
         ("exec --batch=1 --json", "false", 4, "To resume: "),
         ("exec", "seq 5000; false", 4, " 1234\n"),
         ("query upgrade", "seq 5000", 0, " 1234\n"),

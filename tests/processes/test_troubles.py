@@ -24,17 +24,13 @@ WHAT = "the causes of troubles"
 KNOWN_S = 90.0  # A cause is usually known within 20 s.
 SAMPLE = (
     "nat",
-    "reject-port-both-all",
     "own-firewall",
-    "loss-30",
     "ipv6-mtu-black-hole",
     "serf-crash",
-    "paused",
     "cloned-machine",
-    "wrong-key",
-    "handler-fails",
     "service-shut-down",
     "signers-removed",
+    *sized((), ("reject-port-both-all", "loss-30", "paused", "wrong-key", "handler-fails")),
     *sized((), ("docker0", "tcp-in", "round-trip-600ms", "cut-cable", "serf-paused", "no-key", "udp-pair", "crash")),
 )
 # The machine whose name is cloned does not report that yet, which the table counts as silent.

@@ -25,8 +25,6 @@ from tests.support.paths import ROOT
 from tests.support.processes import Lab, wait_until
 from tests.support.require import need, need_program
 
-pytestmark = pytest.mark.library
-
 UNIT = ROOT / "systemd/gossipd.service"
 HANDLERS = ROOT / "systemd/gossipd-handlers.service"
 HANDLERS_SOCKET = ROOT / "systemd/gossipd-handlers.socket"
@@ -131,6 +129,7 @@ def test_the_version_is_written_wherever_a_package_has_it(clone, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.library
 def test_the_installed_setuptools_builds_the_package_with_its_version(wheel):
     (metadata,) = [name for name in wheel.namelist() if name.endswith("/METADATA")]
     assert f"\nVersion: {BUILT_VERSION}\n" in wheel.read(metadata).decode()
@@ -146,6 +145,7 @@ def test_the_installed_setuptools_builds_the_package_with_its_version(wheel):
 
 
 @pytest.mark.slow
+@pytest.mark.library
 def test_a_source_archive_has_all_that_make_installs(clone, sdist, tmp_path):
     installed = []
     for sources, into in ((clone, tmp_path / "clone"), (sdist, tmp_path / "sdist")):
@@ -376,6 +376,7 @@ def test_the_playbook_creates_the_directory_of_the_key_before_it_names_the_key()
 
 
 @pytest.mark.slow
+@pytest.mark.library
 def test_the_package_holds_all_modules_and_what_they_read_and_nothing_else(wheel):
     files = {
         str(path.relative_to(ROOT))
@@ -386,6 +387,7 @@ def test_the_package_holds_all_modules_and_what_they_read_and_nothing_else(wheel
 
 
 @pytest.mark.slow
+@pytest.mark.library
 def test_the_entry_points_name_existing_functions(wheel):
     (points,) = [name for name in wheel.namelist() if name.endswith("/entry_points.txt")]
     targets = re.findall(r"^(\w+) = ([\w.]+):(\w+)$", wheel.read(points).decode(), re.MULTILINE)

@@ -29,7 +29,7 @@ from tests.sim.test_scenarios import passing_run
 from tests.support.serf import replay
 from tests.support.slow import sized
 
-SEEDS = range(1, sized(25, 150) + 1)
+SEEDS = range(1, sized(15, 150) + 1)
 
 
 @pytest.mark.slow
@@ -179,13 +179,14 @@ FAULTS = {
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_known_fault_is_fixed_and_the_checker_notices_its_return(monkeypatch, fault):
     history, patches, promise = FAULTS[fault]
-    for seed in range(1, 6):
+    seeds = range(1, 6)
+    with monkeypatch.context() as faulty, pytest.raises(Broken, match=promise):
+        for patch in patches:
+            faulty.setattr(*patch)
+        for revealing_seed in seeds:
+            check_history(history, revealing_seed)
+    for seed in sized([revealing_seed], seeds):
         check_history(history, seed)
-    for patch in patches:
-        monkeypatch.setattr(*patch)
-    with pytest.raises(Broken, match=promise):
-        for seed in range(1, 6):
-            check_history(history, seed)
 
 
 @pytest.mark.parametrize(

@@ -22,6 +22,8 @@ from tests.support.ssh_keys import signed_by
 from tests.unit.client.operations import test_signing
 from tests.unit.daemon.handlers.signing import a_key, handler_table, ssh_keygen
 
+pytestmark = pytest.mark.slow
+
 keys = test_signing.keys
 home = test_signing.home
 cluster = test_signing.cluster

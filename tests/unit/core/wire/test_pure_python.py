@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.slow import sized
+
 pytestmark = pytest.mark.slow
 
-TESTED = [Path(__file__).parent / f"test_{name}.py" for name in ("codec", "packet", "stream", "vectors")]
+TESTED = [Path(__file__).parent / f"test_{name}.py" for name in ("vectors", *sized((), ("codec", "packet", "stream")))]
 RUN_S = 300.0
 
 

@@ -18,6 +18,8 @@ from gossipd.model.statement import join_signature, split_signature
 from tests.support.virtual import in_real_time
 from tests.unit.daemon.handlers.signing import Key, a_key, handler_table, ssh_keygen
 
+pytestmark = pytest.mark.slow
+
 WHO = b"echo $GOSSIPD_SIGNER\n"
 RAN = (0, "bob@corp\n")
 

@@ -9,6 +9,8 @@ from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.handlers.signatures.test_cancel import CANCEL, ID, start
 from tests.unit.daemon.handlers.signing import EVAL, a_key, handler_table
 
+pytestmark = pytest.mark.slow
+
 GUEST = f"guest=1; {EVAL}"
 
 

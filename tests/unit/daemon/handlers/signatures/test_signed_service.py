@@ -33,6 +33,8 @@ from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.handlers.signing import EVAL, Machine, a_key, handler_table
 from tests.unit.daemon.handlers.support import until_exists
 
+pytestmark = pytest.mark.slow
+
 WHO = b"echo ${GOSSIPD_SIGNER-unset}\n"
 EXEC = {b"SERF_EVENT": b"query", b"SERF_QUERY_NAME": b"exec"}
 UNSIGNED = Request(EVAL, variables=EXEC, stdin=WHO)
