@@ -29,7 +29,7 @@ from tests.sim.test_scenarios import passing_run
 from tests.support.serf import replay
 from tests.support.slow import sized
 
-SEEDS = range(1, sized(15, 150) + 1)
+SEEDS = range(1, sized(25, 150) + 1)
 
 
 @pytest.mark.slow
