@@ -12,11 +12,9 @@ from contextlib import contextmanager
 import pytest
 
 from tests.packages.guides import follow
-from tests.packages.website import BY_DNS, WITHIN_S, Site
-from tests.soak.balancing import RATE
+from tests.packages.website import BY_DNS, TEST_RATE, WITHIN_S, Site
 from tests.support.booted import Booted, Machine
 from tests.support.processes import wait_until
-from tests.support.slow import sized
 
 ENABLE = "systemctl enable --now gossipd-drain@app"
 AS_NOBODY = """[[service]]
@@ -38,7 +36,7 @@ def site(installed) -> Iterator[Site]:
 
 @contextmanager
 def no_request_fails(site: Site) -> Iterator[None]:
-    with site.under_load(rate=sized(25, RATE)) as loads:
+    with site.under_load(rate=TEST_RATE) as loads:
         yield
     assert loads[BY_DNS].responses and loads[BY_DNS].failures == []
 

@@ -7,11 +7,9 @@ import time
 
 import pytest
 
-from tests.packages.website import BY_DNS, STOPPED_S, WITHIN_S, Site
-from tests.soak.balancing import RATE
+from tests.packages.website import BY_DNS, STOPPED_S, TEST_RATE, WITHIN_S, Site
 from tests.support.booted import Booted
 from tests.support.processes import wait_until
-from tests.support.slow import sized
 
 SHORT_REBOOT = '[leave]\nreboot_timeout = "3s"\n'
 PROXY = """server { listen 80; resolver 127.0.0.1:8600 valid=1s ipv6=off; set $db db.service.internal;
@@ -61,7 +59,7 @@ def begin_reboot(machine):
 
 
 def test_no_request_fails_while_the_daemon_of_the_only_database_is_stopped_and_a_server_reboots(site):
-    with site.under_load(rate=sized(25, RATE)) as loads:
+    with site.under_load(rate=TEST_RATE) as loads:
         site.db.run("systemctl stop gossipd && test ! -e /run/gossipd.jobs")
         begin_reboot(site.web1)
         assert stops(site.lb) == {"db1": "daemon", "web1": "reboot"}
@@ -90,7 +88,7 @@ def test_a_reboot_that_hangs_sends_one_alert_and_a_power_off_sends_none(site):
     def alerts():
         return (site.db.run("cat /root/alerts") + site.lb.run("cat /root/alerts")).splitlines()
 
-    with site.under_load(rate=sized(25, RATE)) as loads:
+    with site.under_load(rate=TEST_RATE) as loads:
         site.web2.power_off()
         begin_reboot(site.web1)
         assert stops(site.lb) == {"web1": "reboot", "web2": "poweroff"}

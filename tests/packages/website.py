@@ -17,8 +17,10 @@ from tests.soak.balancing import RATE, REQUEST_TIMEOUT_S, Load, request
 from tests.support.booted import Booted, Machine
 from tests.support.pages import commands_in, text_of
 from tests.support.processes import wait_until
+from tests.support.slow import sized
 
 BY_DNS, BY_RENDER = "lb", "lb2"  # the names of the balancers
+TEST_RATE = sized(25, RATE)  # requests per second
 WITHIN_S = 90.0
 STOPPED_S = 2.0  # how long a server stays stopped, so that a balancer that still uses it fails some requests
 # Without retries and checks of its own, HAProxy depends on gossipd alone, and each mistake fails a request.
