@@ -6,13 +6,20 @@ import shutil
 
 from tests.packages.fleet import COMMAND
 from tests.packages.guides import SECRET, lines
-from tests.support.booted import MINIMAL, Booted
+from tests.support.booted import MINIMAL, Booted, Machine
 from tests.support.pages import BLOCK, section_of
 from tests.support.paths import ROOT
 
 USER = "ann"
 CLONE = "srv/gossipd"
-BUILD_S = 600.0  # This only ends a hang.
+INSTALL_S = 600.0
+"""This only ends a hang. Installing Python alone takes over 30 s of CPU time, which other machines compete for."""
+
+
+def run_installation(machine: Machine, commands: str) -> None:
+    with machine.start(f"set -e; cd /{CLONE}\n{commands}", USER) as process:
+        output, _ = process.communicate(timeout=INSTALL_S)
+    assert process.returncode == 0, output
 
 
 def test_the_commands_build_and_install_the_packages_and_form_a_cluster(packages):
@@ -27,12 +34,10 @@ def test_the_commands_build_and_install_the_packages_and_form_a_cluster(packages
         shutil.copytree(ROOT, web1.root / CLONE, ignore=shutil.ignore_patterns(".*", "build", "dist", "__pycache__"))
         web1.run(f"chown -R {USER} /{CLONE}")
 
-        with web1.start(f"set -e; cd /{CLONE}\n{install}", USER) as build:
-            output, _ = build.communicate(timeout=BUILD_S)
-        assert build.returncode == 0, output
+        run_installation(web1, install)
         web1.run("! dpkg --status build-essential")
         shutil.copytree(web1.root / CLONE / "dist", web2.root / CLONE / "dist")
-        web2.run(f"cd /{CLONE}; {install.splitlines()[-1]}", USER)
+        run_installation(web2, install.splitlines()[-1])
 
         (_, invite, invited), (_, accept, accepted), *_ = COMMAND.findall(join.replace("10.0.0.5", web1.host.host))
         output = web1.run(invite, USER)
