@@ -52,12 +52,17 @@ systemctl reload-or-restart --marked
 %transfiletriggerpostun -- /usr/lib/systemd/system
 systemctl daemon-reload
 """
+# Searching for binaries to strip and compressing well would take much of a build's time.
+QUICK_BUILD = [
+    *(f"--define=__brp_{step} %{{nil}}" for step in ("strip", "strip_static_archive", "strip_comment_note")),
+    "--define=_binary_payload w1.gzdio",
+]
 
 
 def rpmbuild(directory: Path, *arguments: str | Path) -> list[Path]:
     """Run rpmbuild, and return the packages that it built."""
     done = subprocess.run(
-        ["rpmbuild", "--nodeps", "--nocheck", f"--define=_topdir {directory}", *arguments],
+        ["rpmbuild", "--nodeps", "--nocheck", f"--define=_topdir {directory}", *QUICK_BUILD, *arguments],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -75,7 +80,7 @@ def build(directory: Path, version: str, *options: str) -> list[Path]:
         (tree / name).write_text(original.replace(gossipd.__version__, version))
         shutil.copystat(ROOT / name, tree / name)
     archive = directory / f"{tree.name}.tar.gz"
-    subprocess.run(["tar", "-czf", archive, "-C", directory, tree.name], check=True)
+    subprocess.run(["tar", "-I", "gzip -1", "-cf", archive, "-C", directory, tree.name], check=True)
     return rpmbuild(directory, *options, "-tb", archive)
 
 

@@ -20,13 +20,19 @@ from tests.support.slow import sized
 from tests.support.ssh_keys import make_keys
 
 
-def start_members(lab: Lab, handler: str, names: tuple[str, ...] = ("web1", "web2")) -> list[Gossipd]:
-    """Start lb, and members with this handler whose service web is up unless the file NAME.broken exists."""
+def start_members(
+    lab: Lab, handler: str, names: tuple[str, ...] = ("web1", "web2"), checked: bool = False
+) -> list[Gossipd]:
+    """Start lb, and members with this handler and the service web.
+
+    With `checked`, the service is down while the file NAME.broken exists. The frequent checks take much CPU time.
+    """
     agents = [lab.gossipd("lb", settings={"snapshot": {"path": str(lab.directory / "lb.snapshot")}})]
     for name in names:
         agent = lab.gossipd(name, tags={"role": "web"})
         check = f"test ! -e {lab.directory}/{name}.broken"
-        service = f'[[service]]\nname = "web"\nport = 80\ninterval = "100ms"\nrun = "{check}"\n'
+        interval = "100ms" if checked else "1m"
+        service = f'[[service]]\nname = "web"\nport = 80\ninterval = "{interval}"\nrun = "{check}"\n'
         agent.config.write_text(f"{service}[[handler]]\n{handler}\n")
         agents.append(agent)
     for agent in agents:
@@ -63,7 +69,7 @@ def ctl(lab, capsys, monkeypatch):
 def test_a_signed_run_stops_at_a_broken_service_and_resumes_with_the_rest(lab, ctl, monkeypatch):
     key = make_keys(lab.directory) / "one"
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
-    start_members(lab, f'on = ["query:exec"]\nrun = \'eval "$(cat)"\'\nsigners = "{key}.pub"')
+    start_members(lab, f'on = ["query:exec"]\nrun = \'eval "$(cat)"\'\nsigners = "{key}.pub"', checked=True)
     # On web1, the script breaks the service, and returns when the member itself knows.
     script = (
         f"cd {lab.directory}; echo $SERF_SELF_NAME >>ran; [ $SERF_SELF_NAME = web1 ] || exit 0; touch web1.broken; "
@@ -92,7 +98,7 @@ def example(lab, monkeypatch):
 
 @pytest.mark.slow
 def test_an_instance_is_up_throughout_three_broken_deploys_and_a_good_one(lab, ctl, example):
-    lb, *servers = start_members(lab, example, ("web1", "web2", "web3"))
+    lb, *servers = start_members(lab, example, ("web1", "web2", "web3"), checked=True)
     record = "echo $SERF_SELF_NAME >>ran"
     until_down = "for i in {1..600}; do grep -q 'service dow[n]' $SERF_SELF_NAME.log && break; sleep 0.05; done"
     for order in ("web[2,1,3]", "web[1-3]", "web[3,1,2]"):
@@ -128,7 +134,7 @@ def test_a_job_outlives_its_command_and_a_cut_output_is_no_success(lab, ctl, exa
 @pytest.mark.slow
 def test_a_run_outlasts_a_restart_of_its_daemon_and_a_second_run_is_warned(lab):
     handler = f'on = ["query:deploy"]\nrun = "touch {lab.directory}/web1.$(cat)"'
-    lb, web1 = start_members(lab, handler, names=("web1",))
+    lb, web1 = start_members(lab, handler, names=("web1",), checked=True)
     words = ["query", f"--rpc-socket={lb.socket}", "--node=web1", "--batch=1", "--wait=1m", "deploy", "broken"]
     first = lab.spawn("first", [*GOSSIPCTL, *words])
     lb.wait_for_log("ended name='deploy'")
