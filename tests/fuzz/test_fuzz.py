@@ -1,4 +1,4 @@
-"""Feeds a fixed set of a few thousand inputs to each parser. `make fuzz` uses new ones, and checks time and memory."""
+"""Feeds a fixed set of inputs to each parser. `make fuzz` uses new ones, and checks time and memory."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from gossipd.core.wire.messages import Alive
 from gossipd.daemon.engine import Engine
 from tests.fuzz.rounds import SLOW, feed_all, run_round, shortened
 from tests.fuzz.targets import TARGETS
-from tests.support.slow import slow
+from tests.support.slow import sized, slow
 
 SEED = 1
 INPUTS = 3000
@@ -30,7 +30,7 @@ def own_log() -> Iterator[None]:
     logger.setLevel(level)
 
 
-@pytest.mark.parametrize("inputs", [INPUTS // 5, slow(INPUTS)])
+@pytest.mark.parametrize("inputs", [INPUTS // 5, *sized([], [slow(INPUTS)])])
 @pytest.mark.parametrize("mode", TARGETS)
 def test_no_exception_escapes(mode: str, inputs: int) -> None:
     escaped = [finding for finding in run_round(mode, SEED, 0, inputs).findings if finding.kind != SLOW]

@@ -16,6 +16,7 @@ from gossipd.re2.machine import Regex
 from gossipd.re2.parser import RegexError
 from tests.support.processes import Lab
 from tests.support.rpc import Connection, ask
+from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
 
@@ -205,7 +206,7 @@ def serf() -> Iterator[Connection]:
             yield connection
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", sized([1], [1, 2, 3]))
 def test_generated_expressions_are_valid_and_match_as_they_do_for_serf(serf, seed):
     generator = Generator(seed)
     cases = [generator.draw() for _ in range(EXPRESSIONS)]

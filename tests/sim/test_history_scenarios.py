@@ -251,6 +251,7 @@ RACES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("race", RACES)
 def test_a_race_ends_right(race):
     assert check_history(*RACES[race])["1 members"]

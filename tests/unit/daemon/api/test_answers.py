@@ -13,6 +13,7 @@ from gossipd.daemon.api.view import BODIES_MAX
 from gossipd.daemon.readiness import RETURN_TIMEOUT_S
 from gossipd.model.stops import Stop, StopKind
 from tests.support.name_server import look_up, provider, summary
+from tests.support.slow import sized
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.api.fakes import DOWN, WEB, blob_of, read_response, request, running, web
 
@@ -166,7 +167,7 @@ async def test_a_long_answer_is_whole_and_few_are_cached():
         assert len(api.server._view._bodies) == BODIES_MAX
 
 
-@pytest.mark.parametrize("seed", range(1, 5))
+@pytest.mark.parametrize("seed", sized([1, 2], [1, 2, 3, 4]))
 @in_virtual_time
 async def test_after_any_changes_the_api_agrees_with_dns_and_equal_indexes_mean_equal_answers(seed):
     rng = Random(seed)

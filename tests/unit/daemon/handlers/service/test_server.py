@@ -186,6 +186,7 @@ async def test_the_service_logs_each_run_with_the_end_of_its_output(tmp_path, ca
     assert cut.startswith("| (only the end") and len(output) == service.OUTPUT_LINES_MAX and output[-1] == "| 9999"
 
 
+@pytest.mark.slow
 @in_real_time
 async def test_a_hundred_events_at_once_all_run_in_order(tmp_path, monkeypatch):
     monkeypatch.setattr(service, "REQUESTS_MAX", 3)
