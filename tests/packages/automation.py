@@ -87,9 +87,7 @@ def install_tools() -> Path:
 
 def finish(machine: Machine, command: str) -> tuple[int, str]:
     """Run a command that may take long or fail, and return its exit status and output."""
-    with machine.start(command) as process:
-        output, _ = process.communicate(timeout=RUN_S)
-    return process.returncode, output
+    return machine.finish(command, within_s=RUN_S)
 
 
 def passed(claim: str) -> None:

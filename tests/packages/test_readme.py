@@ -6,7 +6,7 @@ import shutil
 
 from tests.packages.fleet import COMMAND
 from tests.packages.guides import SECRET, lines
-from tests.support.booted import MINIMAL, Booted, Machine
+from tests.support.booted import MINIMAL, Booted
 from tests.support.pages import BLOCK, section_of
 from tests.support.paths import ROOT
 
@@ -14,12 +14,6 @@ USER = "ann"
 CLONE = "srv/gossipd"
 INSTALL_S = 600.0
 """This only ends a hang. Installing Python alone takes over 30 s of CPU time, which other machines compete for."""
-
-
-def run_installation(machine: Machine, commands: str) -> None:
-    with machine.start(f"set -e; cd /{CLONE}\n{commands}", USER) as process:
-        output, _ = process.communicate(timeout=INSTALL_S)
-    assert process.returncode == 0, output
 
 
 def test_the_commands_build_and_install_the_packages_and_form_a_cluster(packages):
@@ -34,10 +28,10 @@ def test_the_commands_build_and_install_the_packages_and_form_a_cluster(packages
         shutil.copytree(ROOT, web1.root / CLONE, ignore=shutil.ignore_patterns(".*", "build", "dist", "__pycache__"))
         web1.run(f"chown -R {USER} /{CLONE}")
 
-        run_installation(web1, install)
+        web1.run(f"set -e; cd /{CLONE}\n{install}", USER, INSTALL_S)
         web1.run("! dpkg --status build-essential")
         shutil.copytree(web1.root / CLONE / "dist", web2.root / CLONE / "dist")
-        run_installation(web2, install.splitlines()[-1])
+        web2.run(f"cd /{CLONE}; {install.splitlines()[-1]}", USER, INSTALL_S)
 
         (_, invite, invited), (_, accept, accepted), *_ = COMMAND.findall(join.replace("10.0.0.5", web1.host.host))
         output = web1.run(invite, USER)
