@@ -248,6 +248,12 @@ RACES = {
         9200513,
     ),
     "gossip about a drain misses a member": ("new a b c d e f g h; wait 3; skip 100; wait 5; drain d", 9204138),
+    "the only peer moves during a stop": ("new a; new b; wait 5; reboot b; move a", 653066540),
+    "gossip about a stop misses the only reachable peer": (
+        "new a b c d e f g h i j k l; wait 5; split d i; wait 1; reboot d; wait 8; "
+        "heal; wait 45",  # The others count the reboot's timeout from when they learn of it.
+        11,
+    ),
 }
 
 

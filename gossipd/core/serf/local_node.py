@@ -58,6 +58,7 @@ class LocalNode(Component):
         self._flush_events = flush_events
         self._tag_changes = ChangeQueue("tags", save_tags)
         self._leave_command_id = 0
+        self._leave_intent = b""
         self.left = False  # True when the leave is complete. `Roster.leaving` is True from its start.
         self.joins_without_replay = 0  # The joins in progress that ignore earlier user events.
         self._join_commands: Counter[bool] = Counter()  # The `Join` commands in progress, by their `replay`.
@@ -137,6 +138,7 @@ class LocalNode(Component):
         if stop.kind == StopKind.DAEMON and states == {ServiceState.DRAINED}:
             stop = NO_STOP  # A member that has missed the drain must not keep these instances as its last resort.
         message = self._roster.new_leave_intent(self._local_name, now, out, returns=command.returns, stop=stop)
+        self._leave_intent = message
         if has_recipients:
             self._queues.send(
                 self._clocks.member, message, now, self._wait_for_broadcast(self._send_leave_message, now)
@@ -162,7 +164,11 @@ class LocalNode(Component):
         self._timers.set(now + self._config.leave_propagate_delay_s, self._complete_leave)
 
     def _complete_leave(self, now: float, out: list[Effect]) -> None:
-        """Finish a leave: deliver the events that are still held, and reply to the command."""
+        """Finish a leave: repeat its intent, deliver the events that are still held, and reply to the command.
+
+        Gossip may have spent all copies of the intent on members that were unreachable or have moved since.
+        """
+        self._memberlist.send_user_to_many(self._leave_intent, out)
         self._flush_events(out)
         self.left = True
         out.append(Reply(self._leave_command_id))

@@ -121,6 +121,7 @@ def test_a_graceful_leave_goes_intent_leave_message_pause():
     assert bench.replies() == [] and not bench.serf.local_node.left
     bench.run_until(bench.now + 0.2)
     assert bench.out == [Reply(3)] and bench.serf.local_node.left
+    assert bench.memberlist.sent_to_many == [encode_leave(LeaveIntent(1, "me", False))]
 
 
 def test_a_leave_continues_after_the_broadcast_timeout():
