@@ -64,7 +64,7 @@ class HandlerTemplates:
             return None
         if arguments.name != "render" or len(arguments.words) != 2:  # With --help, any number is accepted.
             return None
-        for warning in arguments.shell_warnings():
+        for warning in arguments.warnings + arguments.shell_warnings():
             _add_new(self.warnings, f"gossipctl render: {warning}")
         try:
             if not needs_expansion(arguments.text("service")):

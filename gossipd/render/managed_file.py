@@ -2,7 +2,7 @@
 
 All state is kept next to the file, under hidden names that programs skip when they read a whole directory:
 
-* `.FILE.new` holds the new text while it is checked or about to be installed.
+* `.gossipd-check.FILE` holds the new text while it is checked, and `.FILE.new` while it is about to be installed.
 * `.FILE.old` holds the previous text until the check and the reload have succeeded. If a run is killed before that, the
   next run finds this file and repeats both.
 * `.FILE.orig` holds the file as it was before it was first replaced.
@@ -11,27 +11,33 @@ All state is kept next to the file, under hidden names that programs skip when t
 from __future__ import annotations
 
 import os
+import re
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from errno import EACCES, EPERM, EROFS
 from fcntl import LOCK_EX, LOCK_NB, flock
 from hashlib import sha256
 from shlex import quote
+from shutil import which
 
 from gossipd.client.blocking import ClientError
+from gossipd.files.links import locate
 from gossipd.files.writer import (
     create_file,
     move_file,
+    open_regular,
     permissions_of,
     read_if_exists,
     recreate_file,
     remove_file,
     write_file,
 )
+from gossipd.model.file_checks import EXACT_NAME_SUFFIXES, NAME_END_LENGTH_MAX, PLAIN_CHARACTERS, check_shell
 from gossipd.model.generated_files import hidden_sibling
 
 STDERR_FD = 2
+CANDIDATE_PREFIX = ".gossipd-check"
 NEW_FILE_MODE = 0o644
 CREATED_XATTR = "user.gossipd.created"  # marks a file that render created, which therefore has no original to save
 
@@ -67,8 +73,9 @@ def lock_directory(directory: str, warn: Callable[[str], None]) -> Iterator[None
 class ManagedFile:
     """A context manager for one attempt to change a file. Unless `update` commits a text, the file is restored.
 
-    `check` and `reload` are commands for /bin/sh, or "" for none. In `check`, {} stands for a file with the new text.
-    Without {}, the command can read only the real file, so the text is installed there for the check. `warn` gets
+    `checks` and `reloads` are shell commands, which run in their order until one fails.
+    A check gets the new text as its input, and {} stands for a file with that text.
+    Without {}, the command may read the real file, so the text is installed there for the check. `warn` gets
     the sentences that the user should see although nothing has failed. If another program has changed the file,
     `merge(text, present)` returns what to write instead of `text`. With `in_place`, the file keeps its inode.
     """
@@ -76,8 +83,8 @@ class ManagedFile:
     def __init__(
         self,
         path: str,
-        check: str,
-        reload: str,
+        checks: Sequence[str],
+        reloads: Sequence[str],
         warn: Callable[[str], None],
         merge: Callable[[bytes, bytes], bytes] | None = None,
         in_place: bool = False,
@@ -86,8 +93,8 @@ class ManagedFile:
         if os.path.exists(path) and not os.path.isfile(path):
             raise Rejected("it is not a regular file")
         self._path = path
-        self._check_command = check
-        self._reload_command = reload
+        self._checks = checks
+        self._reloads = reloads
         self._warn = warn
         self._merge = merge
         self._in_place = in_place
@@ -102,36 +109,48 @@ class ManagedFile:
         is_created = permissions is not None and CREATED_XATTR in permissions.attributes
         self._saves_original = bool(self.before) and not is_created and not os.path.exists(self._original_path)
         self._uncommitted = False  # the file may hold text that has to be rolled back
-        self._check_statuses: dict[bytes, int] = {}  # the check's exit status, by the SHA-256 of the text
+        self._check_failures: dict[bytes, str] = {}  # how a check has failed, or "", by the SHA-256 of the text
 
     def __enter__(self) -> ManagedFile:
         return self
 
     def __exit__(self, *exception: object) -> None:
         remove_file(self._new_path)
+        _remove_candidate(self._path)  # A run that was killed may have left it.
         if self._uncommitted:
             self._roll_back()
             if self.interrupted:  # keep `.FILE.old` as a marker, because the earlier run's reload is still due
                 create_copy(self._old_path, read_if_exists(self._path) or b"", self._path)
 
     def check(self, text: bytes, again: bool = False) -> None:
-        """Run the check command on `text`, unless its result is known and `again` is False. Raises CheckFailed."""
+        """Run the checks on `text`, unless their result is known and `again` is False. Raises CheckFailed."""
         # Unchanged text needs no check, unless another text was checked first: the check may now reject everything.
-        is_known_good = text == self.before and not self.interrupted and not self._check_statuses
-        if not self._check_command or is_known_good:
+        is_known_good = text == self.before and not self.interrupted and not self._check_failures
+        if not self._checks or is_known_good:
             return
         digest = sha256(text).digest()
-        if again or digest not in self._check_statuses:
-            if "{}" in self._check_command:
-                create_copy(self._new_path, text, self._path)
+        if again or digest not in self._check_failures:
+            self._check_failures[digest] = self._run_checks(text)
+        if failure := self._check_failures[digest]:
+            raise CheckFailed(failure)
+
+    def _run_checks(self, text: bytes) -> str:
+        """Describe the first check that rejects `text`, or return "" if there is none."""
+        for number, command in enumerate(self._checks, 1):
+            if "{}" in command:
+                path = _create_candidate(self._path, text)
             else:
+                path = self._path
                 self._install(text)
-            self._check_statuses[digest] = _run_shell(self._check_command.replace("{}", quote(self._new_path)))
-        if status := self._check_statuses[digest]:
-            raise CheckFailed(f"the --check command {_describe_exit(status)}")
+            with open_regular(path) as content:
+                status = _run_shell(command.replace("{}", quote(path)), content, check_shell(command))
+            _remove_candidate(self._path)
+            if status:
+                return _describe_failure("--check", number, len(self._checks), status)
+        return ""
 
     def update(self, text: bytes) -> bool:
-        """Install `text` and run the reload command. Returns False if the file was already up to date.
+        """Install `text` and run the reload commands. Returns False if the file was already up to date.
 
         Raises ClientError or OSError on failure, and the file then has its previous content.
         """
@@ -139,14 +158,13 @@ class ManagedFile:
             return False
         self._install(text)
         self._uncommitted = False  # if this run is interrupted from now on, the text stays and the next run reloads
-        status = _run_shell(self._reload_command) if self._reload_command else 0
-        if status:
-            self._roll_back()
-            _run_shell(self._reload_command)
-            raise ClientError(
-                f"{self._path} not updated: the --reload command {_describe_exit(status)}; "
-                "the previous content was restored"
-            )
+        for number, command in enumerate(self._reloads, 1):
+            if status := _run_shell(command):
+                self._roll_back()
+                for started in self._reloads if self.interrupted else self._reloads[:number]:
+                    _run_shell(started)
+                failure = _describe_failure("--reload", number, len(self._reloads), status)
+                raise ClientError(f"{self._path} not updated: {failure}; the previous content was restored")
         remove_file(self._old_path)
         if self._saves_original and os.path.exists(self._original_path):
             self._warn(f"the original content is saved in {self._original_path}")
@@ -223,19 +241,48 @@ def create_copy(path: str, text: bytes, like: str) -> None:
         raise Rejected(f"{obstacle}, and render keeps its copies there") from None
 
 
+def _candidate_path(path: str) -> str:
+    directory, name = os.path.split(path)
+    if name.endswith(EXACT_NAME_SUFFIXES):
+        return os.path.join(directory, CANDIDATE_PREFIX, name)
+    end = re.split(f"[^{PLAIN_CHARACTERS}]", name)[-1][-NAME_END_LENGTH_MAX:]
+    return os.path.join(directory, f"{CANDIDATE_PREFIX}.{end}")
+
+
+def _create_candidate(path: str, text: bytes) -> str:
+    """Write the file that a check gets instead of `path`, and return its path. Raises Rejected or OSError."""
+    candidate = _candidate_path(path)
+    if path.endswith(EXACT_NAME_SUFFIXES):
+        with suppress(FileExistsError), locate(os.path.dirname(candidate), follow=False) as location:
+            os.mkdir(location.name, dir_fd=location.directory)
+    create_copy(candidate, text, path)
+    return candidate
+
+
+def _remove_candidate(path: str) -> None:
+    candidate = _candidate_path(path)
+    with suppress(OSError):  # An error must not prevent the rollback.
+        remove_file(candidate)
+        if path.endswith(EXACT_NAME_SUFFIXES):
+            with locate(os.path.dirname(candidate), follow=False) as location:
+                os.rmdir(location.name, dir_fd=location.directory)
+
+
 def _mark_as_created(descriptor: int) -> None:
     with suppress(OSError):
         os.setxattr(descriptor, CREATED_XATTR, b"")
 
 
-def _run_shell(command: str) -> int:
-    """Run `command` with /bin/sh, and return its exit status, or minus the number of the signal that killed it.
+def _run_shell(command: str, stdin: int = subprocess.DEVNULL, shell: str = "/bin/sh") -> int:
+    """Run `command`, and return its exit status, or minus the number of the signal that killed it.
 
     Its output goes straight to standard error. A pipe would make gossipctl wait for any background process it starts.
     """
-    return subprocess.run(command, shell=True, stdin=subprocess.DEVNULL, stdout=STDERR_FD).returncode
+    return subprocess.run([which(shell) or "/bin/sh", "-c", command], stdin=stdin, stdout=STDERR_FD).returncode
 
 
-def _describe_exit(status: int) -> str:
-    """Describe a result of `_run_shell`, such as "exited with status 1"."""
-    return f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
+def _describe_failure(option: str, number: int, count: int, status: int) -> str:
+    """Describe a result of `_run_shell`, such as "the --check command 2 of 3 exited with status 1"."""
+    which_one = f" {number} of {count}" if count > 1 else ""
+    end = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
+    return f"the {option} command{which_one} {end}"

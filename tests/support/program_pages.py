@@ -9,7 +9,7 @@ from gossipd.config.sections import HANDLER, HANDLER_SETTINGS, SECTIONS, SERVICE
 from gossipd.config.value_types import Setting
 from gossipd.core.swim.config import PROFILES
 from gossipd.ctl.cli.command_texts import GROUPS, TEXTS
-from gossipd.ctl.cli.help import DURATIONS, ENVIRONMENT, EXIT_CODES
+from gossipd.ctl.cli.help import DURATIONS, ENVIRONMENT, EXIT_CODES, REPETITIONS
 from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
 from gossipd.ctl.cli.spec_types import Command, Option
 from tests.support.example_toml import ABOUT_HANDLERS, ABOUT_SERVICES
@@ -178,6 +178,8 @@ def gossipctl_page() -> str:
             _list(OUTPUT_OPTIONS),
             ".Pp\n",
             _text(DURATIONS),
+            ".Pp\n",
+            _text(REPETITIONS),
             ".Sh COMMANDS\n",
             _text("The following sections describe the commands by task:"),
             ".Bl -tag -width Ds\n",

@@ -11,9 +11,9 @@ after taking it:
 Only GNU's cp is known to copy ACLs and extended attributes. With other tools, the script uses Python if it can.
 A mount point is recognized beforehand, because the mv of uutils would overwrite it without a way back.
 
-As with `render`, the directory is locked, and a check gets a hidden file beside the destination, so that relative
-includes work. A check without {} is a trial: the file is installed first, and restored if the check fails. The name of
-a backup begins with a dot and ends in ~, because programs that read a whole directory skip one or the other.
+As with `render`, the directory is locked, and checks follow `model/file_checks.py`. The first check without {} begins
+a trial: the file is installed, and restored if that check or a later one fails. The name of a backup
+begins with a dot and ends in ~, because programs that read a whole directory skip one or the other.
 
 The pieces of a large file (copy_pieces.py) are collected in a *stage*, a private directory whose name has the run ID
 and a random part. A background job watches it, and removes it if the pieces stop coming.
@@ -28,6 +28,7 @@ from typing import NamedTuple
 from gossipd.base.text import to_bytes
 from gossipd.files.links import LINKS_MAX
 from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, compose_with_argument
+from gossipd.model.file_checks import EXACT_NAME_SUFFIXES, NAME_END_LENGTH_MAX, PLAIN_CHARACTERS, check_shell
 
 FILE_BYTES_MAX = 16 << 20  # each member holds the pieces in memory, and the sender's daemon serves them to all
 PIECE_BYTES = INPUT_BYTES_MAX
@@ -142,27 +143,44 @@ _END_IF_DIFFERENT = """\
 [ "$result" = unchanged ] || exit 0
 """
 
+# $check is the next check, or empty after the last. Descriptor 7 is the new file, which each check opens for itself.
 # A path with special characters reaches the command as a variable, so that no quotes around {} can make it code.
 # The check runs in the background, so that a cancel restores the file even while the check ignores SIGTERM.
 _CHECK = """\
 run_check() {
-  case $1 in *[!A-Za-z0-9/._+-]*) word='"$GOSSIPD_CHECKED"';; *) word=$1;; esac
-  rest=$check line= status=0 mark={}
+  case $1 in *[!/$plain]*) word='"$GOSSIPD_CHECKED"';; *) word=$1;; esac
+  rest=$check line= status=0 mark={} which=
   while [ "${rest#*"$mark"}" != "$rest" ]; do line=$line${rest%%"$mark"*}$word rest=${rest#*"$mark"}; done
-  (cd "$start" || cd /; export GOSSIPD_CHECKED="$1"; exec /bin/sh -c "$line$rest") \\
-    </dev/null >output 2>&1 3<&- 5<&- 6<&- &
+  shell=$(command -v "$shell") || shell=/bin/sh
+  (cd "$start" || cd /; export GOSSIPD_CHECKED="$1"; exec "$shell" -c "$line$rest") \\
+    </proc/self/fd/7 >output 2>&1 3<&- 5<&- 6<&- 7<&- &
   wait $! || status=$?
-  [ "$status" != 0 ] || return 0
+  if [ "$status" = 0 ]; then next_check; return; fi
   sed "s/$work/.gossipd-copy/g" output
   [ -z "$(tail -c 1 output)" ] || echo
-  fail "the --check command exited with status $status$2"
+  [ "$checks" = 1 ] || which=" $number of $checks"
+  fail "the --check command$which exited with status $status$2"
+}
+next_check() {
+  check=
+  [ $((number += 1)) -gt "$checks" ] || eval "check=\\$check$number shell=\\$shell$number"
 }
 check_new() {
-  if [ "$here" = "$directory/$work" ] && ln -T new "../$work.new" 2>/dev/null; then
-    run_check "$here.new" ""
-    rm -f "../$work.new"
+  end=${name##*[!$plain]}
+  while [ ${#end} -gt "$end_max" ]; do end=${end#?}; done
+  candidate=../$work.$end checked=$here.$end
+  [ "$here" = "$directory/$work" ] || candidate=new-$end checked=$here/new-$end
+  for suffix in $exact; do
+    case $name in *"$suffix") candidate=./$name checked=$here/$name;; esac
+  done
+  if ln -T new "$candidate" 2>/dev/null; then
+    run_check "$checked" ""
+    rm -f "$candidate"
   else
-    run_check "$here/new" ""
+    candidate=new-$end
+    mv new "$candidate"
+    run_check "$here/$candidate" ""
+    mv "$candidate" new
   fi
 }
 restore() {
@@ -171,6 +189,8 @@ restore() {
   elif [ ! -e new ]; then mv -fT saved "../$name"
   fi && sync .. && echo 'the previous state was restored' || printf '%s could not be restored\\n' "$dest"
 }
+number=0
+next_check
 """
 
 _MAKE_WORK = """\
@@ -185,12 +205,13 @@ fi
 trap 'exit 143' TERM HUP INT
 work=$(mktemp -d .gossipd-copy.XXXXXX) || fail "cannot create files in ${here:-/}"
 work=${work##*/}
-file=$work undo=:
+file=$work undo=: candidate=new
 enter
 [ "$(stat -c %u .)" = "$me" ] || { rmdir "../$work"; fail "$here has another owner"; }
-trap 'trap "" TERM PIPE; $undo || :; rm -f new before saved output "../$work.new"; cd -P ..; rmdir "$work"' EXIT
+trap 'trap "" TERM PIPE; $undo || :; rm -f new before saved output "$candidate"; cd -P ..; rmdir "$work"' EXIT
 if [ "$result" = unchanged ]; then
-  run_check "$dest" ", and $dest already has this content"
+  exec 7<&3
+  while [ -n "$check" ]; do run_check "$dest" ", and $dest already has this content"; done
   printf 'unchanged %s\\n' "$dest"; exit
 fi
 """
@@ -242,7 +263,10 @@ if [ -z "$old" ]; then
 else
   keep_permissions new || { make_private new; in_place=yes; }
 fi
-case $check in *{}*) check_new;; ?*) trial=yes;; esac
+while [ -n "$check" ]; do
+  exec 7<new
+  case $check in *{}*) check_new;; *) trial=yes; break;; esac
+done
 if [ -n "$old" ] && [ -n "$backup$trial" ]; then
   cat "$old" >saved || fail "cannot save the content of $dest"
   keep_permissions saved || { make_private saved; sync saved; in_place=yes; }
@@ -255,7 +279,7 @@ else
 fi
 if [ -n "$trial" ]; then
   trap 'exit 143' TERM HUP INT
-  run_check "$dest" ""
+  while [ -n "$check" ]; do run_check "$dest" ""; done
   trap '' TERM HUP INT
   keep_backup
   undo=:
@@ -321,7 +345,7 @@ class Copy(NamedTuple):
     mode: int  # applies only to a new file
     content: bytes
     in_place: bool = False
-    check: str = ""  # a command for /bin/sh, as in `ManagedFile`
+    checks: tuple[str, ...] = ()  # shell commands, as in `ManagedFile`
     backup: bool = False
 
     @property
@@ -370,7 +394,7 @@ def diff_payload(copy: Copy, allow_private: bool) -> bytes:
     else:
         obstacle = "the new file is binary" if b"\0" in copy.content else ""
     script = _script(
-        copy._replace(check=""),
+        copy._replace(checks=()),
         (_BY_DIGEST if copy.needs_pieces else _FROM_ARGUMENT) + _LOCATE + _OPEN + _DIFF,
         title="copy --diff",
         obstacle=obstacle,
@@ -391,13 +415,24 @@ def _script(copy: Copy, body: str, title: str = "copy", **more: str | int) -> by
         size=len(copy.content),
         in_place=copy.in_place,
         backup=copy.backup,
-        check=copy.check,
+        **{f"check{number}": check for number, check in enumerate(copy.checks, 1)},
         digest=sha256(copy.content).hexdigest() if copy.needs_pieces else "",  # it could give a short secret away
         **more,
     )
     limits = _assignments(links=LINKS_MAX, lock_wait=LOCK_WAIT_S)
-    functions = _RESOLVE + (_CHECK if copy.check else "")
+    functions = _RESOLVE + (_check_functions(copy.checks) if copy.checks else "check=\n")
     return to_bytes(f"# gossipctl {title}\ndest={path} {values}\nset -e\n{limits}\n{functions}{body}")
+
+
+def _check_functions(checks: tuple[str, ...]) -> str:
+    values = _assignments(
+        checks=len(checks),
+        plain=PLAIN_CHARACTERS,
+        end_max=NAME_END_LENGTH_MAX,
+        exact=" ".join(EXACT_NAME_SUFFIXES),
+        **{f"shell{number}": check_shell(check) for number, check in enumerate(checks, 1)},
+    )
+    return f"{values}\n{_CHECK}"
 
 
 def _assignments(**values: str | int) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from gossipd.base.text import format_duration
 from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
-from gossipd.ctl.cli.spec_types import FLAG, JSON_FORMATS, LIST, SINGLE, Command, Option
+from gossipd.ctl.cli.spec_types import FLAG, JSON_FORMATS, LIST, OVERRIDE, SINGLE, Command, Option
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -47,7 +47,8 @@ class Arguments:
 
     `command` is None if no command was given. `words` holds the positional arguments, and `values` the options by
     `Option.key`. Warnings are collected in `warnings`, and also passed to `on_warning` unless that is None.
-    `has_literal_words` is True if the last of the `words` came after `--`.
+    `has_literal_words` is True if the last of the `words` came after `--`. `replaced` has each option's values that a
+    later one has replaced.
     """
 
     def __init__(self, on_warning: Callable[[str, str], None] | None = None) -> None:
@@ -55,7 +56,9 @@ class Arguments:
         self.words: list[str] = []
         self.has_literal_words = False
         self.values: dict[str, str | bool | list[str]] = {}
+        self.replaced: dict[Option, list[str]] = {}
         self.warnings: list[str] = []
+        self.has_list_as_filter = False
         self._on_warning = on_warning
 
     @property
@@ -79,10 +82,10 @@ class Arguments:
         return self.values.get(key, False) is True
 
     def texts(self, key: str) -> list[str]:
-        """Return all values of the repeatable option `key`."""
+        """Return all values of the option `key`."""
         value = self.values.get(key, [])
-        assert isinstance(value, list)
-        return value
+        assert not isinstance(value, bool)
+        return value if isinstance(value, list) else [value]
 
     def integer(self, key: str, *, default: int, minimum: int, maximum: int) -> int:
         """Return the option `key` as an integer, or `default` if absent. Raises UsageError if it is out of range."""
@@ -140,9 +143,13 @@ class Arguments:
 
     def shell_warnings(self) -> list[str]:
         """Return a warning for each of the options --check and --reload whose command /bin/sh would misread."""
+        from gossipd.model.file_checks import check_warning
         from gossipd.model.shell import REDIRECTION_WARNING, is_command_misread
 
-        return [f"--{key} {REDIRECTION_WARNING}" for key in ("check", "reload") if is_command_misread(self.text(key))]
+        warnings = [warning for command in self.texts("check") if (warning := check_warning(command))]
+        if any(map(is_command_misread, self.texts("reload"))):
+            warnings.append(f"--reload {REDIRECTION_WARNING}")
+        return warnings
 
     def tag_filters(self, *extra: str) -> dict[str, str]:
         """Return the regular expression for each tag, from all `--tag KEY=REGEX` options and the `extra` filters.
@@ -178,6 +185,7 @@ class Arguments:
         if self.name in STRICT_FILTER_COMMANDS and (stray := stray_character(key) or stray_character(expression)):
             raise UsageError(f"option {option}: {f'{key}={expression}'!r} begins or ends with a stray {stray!a}")
         if corrected := filters_for_list(option, key, expression):
+            self.has_list_as_filter = True
             given = f"{key}={expression}" if key else expression
             self.warn(
                 f"{option} {given!r} is one regular expression, not a list. For a comma, write \\, and for a list:",
@@ -256,10 +264,23 @@ def parse(argv: list[str], on_warning: Callable[[str, str], None] | None = None)
             for option, word in after_options:
                 _reject_split_value(option, word, arguments)
         _validate_argument_count(arguments)
+        _report_replaced_values(arguments)
         for key in ("name", "status"):
             if not _is_plain(arguments.text(key)):
                 arguments.validate_filter(f"--{key}", "", arguments.text(key))
     return arguments
+
+
+def _report_replaced_values(arguments: Arguments) -> None:
+    """Warn or raise UsageError, as its kind requires, for each option that has several different values."""
+    assert arguments.command is not None
+    for option, earlier in arguments.replaced.items():
+        last = arguments.text(option.key)
+        if dropped := ", ".join(repr(value) for value in dict.fromkeys(earlier) if value != last):
+            text = f"option {option.names[-1]} is given twice, but takes only one value"
+            if option.kind == SINGLE and not arguments.flag(arguments.command.preview):
+                raise UsageError(f"{text}, not {dropped} and {last!r}")
+            arguments.warn(f"{text}: using {last!r}, and ignoring {dropped}")
 
 
 def _reject_split_value(option: Option, word: str, arguments: Arguments) -> None:
@@ -332,8 +353,8 @@ def _parse_option(word: str, rest: Iterator[str], known: dict[str, Option], argu
         raise UsageError(f"option {name} has an empty value: {name} {option.metavar}")
     if option.choices and value not in option.choices:
         raise UsageError(f"option {name}: {value!r} is not one of {', '.join(option.choices)}")
-    if option.kind == SINGLE and arguments.text(option.key) not in ("", value):
-        raise UsageError(f"option {name} is given twice, but takes only one value")
+    if option.kind in (SINGLE, OVERRIDE) and (earlier := arguments.text(option.key)):
+        arguments.replaced.setdefault(option, []).append(earlier)
     arguments.values[option.key] = [*arguments.texts(option.key), value] if option.kind == LIST else value
     return option
 

@@ -18,6 +18,11 @@ DESCRIPTION_WIDTH_MIN = 24  # with less room beside an option, its description g
 _JOINER = "\N{NO-BREAK SPACE}"  # stands for a space at which no line may end
 
 DURATIONS = "A DURATION is a number of seconds, or has units, as in 500ms, 2m, 1h30m or 1.5d."
+REPETITIONS = (
+    "The values of a repeatable option add up, in their order. Two different values of --service, --input, --marker, "
+    "--failed-for or a silence's --node are an error; running, render --diff and forget --dry-run only warn. "
+    "For any other option the last value wins, with a warning if it is a filter, an address or a directory."
+)
 
 # The environment variables for the manual page, and the exit statuses for that page and the help.
 ENVIRONMENT = (

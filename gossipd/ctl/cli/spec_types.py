@@ -5,11 +5,12 @@ They are plain classes because importing `dataclasses` or `enum` would slow down
 
 from __future__ import annotations
 
-# The kinds of option.
-FLAG = "flag"  # takes no value
-VALUE = "value"  # takes a value; if it is repeated, the last one counts
-SINGLE = "single"  # takes a value, and another one is an error
-LIST = "list"  # takes a value, and may be repeated
+# The kinds of option, which say what a repetition means.
+FLAG = "flag"  # It takes no value, so a repetition changes nothing.
+LIST = "list"  # The values add up, in their order. Options that guard or act are of this kind.
+SINGLE = "single"  # Another value is an error, because the option selects what is written or run.
+OVERRIDE = "override"  # The last value wins, with a warning, because the user may expect both to count.
+LAST = "last"  # The last value wins. This suits formats, limits and times.
 
 # The values of --output.
 TABLE = "table"
@@ -44,7 +45,7 @@ class Option:
         names: str,
         metavar: str,
         help: str,
-        kind: str = VALUE,
+        kind: str,
         choices: tuple[str, ...] = (),
         hint: str | tuple[str, ...] = "",
         may_be_empty: bool = False,
@@ -77,7 +78,8 @@ class Command:
     `module` names the module below `gossipd.ctl.commands` whose `run` function implements the command, if that is not
     its own name. `arguments` is the synopsis of its positional arguments, of which it takes `min_arguments` unless
     `max_arguments` allows more. `hint` is what shell completion offers for them, such as MEMBERS.
-    A command that can write JSON automatically gets the option --json.
+    A command that can write JSON automatically gets the option --json. With the flag whose key is `preview`, it
+    only reads, so its SINGLE options behave like OVERRIDE.
     """
 
     def __init__(
@@ -91,6 +93,7 @@ class Command:
         max_arguments: int = 0,
         options: tuple[Option, ...] = (),
         hint: str | tuple[str, ...] = "",
+        preview: str = "",
     ) -> None:
         self.name = name
         self.summary = summary
@@ -100,6 +103,7 @@ class Command:
         self.max_arguments = max_arguments or min_arguments
         self.options = options
         self.hint = hint
+        self.preview = preview
         for option in options:
             if option.choices and (json_choice := option.json_choice):
                 self.options += (Option("--json", "", f"the same as -o {json_choice}", FLAG),)

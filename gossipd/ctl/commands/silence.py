@@ -66,9 +66,7 @@ def _list(arguments: Arguments) -> int:
 
 
 def _add(arguments: Arguments) -> int:
-    member, *others = arguments.texts("node") or [""]
-    if others:
-        raise UsageError("a silence has only one --node; add one for each member")
+    member = arguments.text("node")
     service = arguments.service()
     everything = arguments.flag("all")
     reason = arguments.text("reason")

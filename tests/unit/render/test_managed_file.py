@@ -49,7 +49,7 @@ def test_a_second_run_says_that_it_waits_and_then_holds_the_lock_until_it_ends(t
 
 
 def test_a_rejected_text_leaves_no_copy_and_is_checked_only_once(tmp_path, warnings):
-    with ManagedFile(f"{tmp_path}/a file", f"cat {{}} >>{tmp_path}/checked; false", "", warnings.append) as file:
+    with ManagedFile(f"{tmp_path}/a file", [f"cat {{}} >>{tmp_path}/checked; false"], [], warnings.append) as file:
         for _ in range(2):
             with pytest.raises(Rejected):
                 file.check(b"new")
@@ -58,7 +58,7 @@ def test_a_rejected_text_leaves_no_copy_and_is_checked_only_once(tmp_path, warni
 
 def test_the_current_text_is_checked_only_after_another_was(tmp_path, warnings):
     (tmp_path / "file").write_text("old")
-    with ManagedFile(f"{tmp_path}/file", "false {}", "", warnings.append) as file:
+    with ManagedFile(f"{tmp_path}/file", ["false {}"], [], warnings.append) as file:
         file.check(b"old")
         for text in (b"new", b"old"):
             with pytest.raises(Rejected):
@@ -68,10 +68,10 @@ def test_the_current_text_is_checked_only_after_another_was(tmp_path, warnings):
 def test_the_reload_of_an_interrupted_run_stays_due_after_a_rejected_text(tmp_path, warnings):
     (tmp_path / "file").write_text("unchecked")
     (tmp_path / ".file.old").write_text("good")
-    with pytest.raises(Rejected), ManagedFile(f"{tmp_path}/file", "false", "", warnings.append) as file:
+    with pytest.raises(Rejected), ManagedFile(f"{tmp_path}/file", ["false"], [], warnings.append) as file:
         file.check(b"new")
     assert contents(tmp_path) == {"file": "good", ".file.old": "good"}
-    with ManagedFile(f"{tmp_path}/file", "", f"printf yes >{tmp_path}/reloaded", warnings.append) as file:
+    with ManagedFile(f"{tmp_path}/file", [], [f"printf yes >{tmp_path}/reloaded"], warnings.append) as file:
         assert file.update(b"good")
     assert contents(tmp_path) == {"file": "good", "reloaded": "yes"}
 
@@ -81,7 +81,7 @@ def test_a_new_file_is_readable_by_all_and_the_output_of_commands_goes_to_standa
 ):
     before = os.umask(0)
     request.addfinalizer(lambda: os.umask(before))
-    with ManagedFile(f"{tmp_path}/file", "", "echo reloaded", warnings.append) as file:
+    with ManagedFile(f"{tmp_path}/file", [], ["echo reloaded"], warnings.append) as file:
         file.update(b"new")
     assert FilePermissions.of(f"{tmp_path}/file").mode == 0o644 and capfd.readouterr() == ("", "reloaded\n")
 
@@ -89,15 +89,15 @@ def test_a_new_file_is_readable_by_all_and_the_output_of_commands_goes_to_standa
 def test_a_copy_stays_private_if_it_cannot_get_the_permissions_of_the_file(tmp_path, monkeypatch, warnings):
     (tmp_path / "file").write_text("old")
     monkeypatch.setattr(os, "fchmod", failing_with(errno.EPERM))
-    with ManagedFile(f"{tmp_path}/file", "true {}", "", warnings.append) as file:
+    with ManagedFile(f"{tmp_path}/file", [f"stat -c %a {{}} >{tmp_path}/mode"], [], warnings.append) as file:
         file.check(b"secret")
-        assert FilePermissions.of(f"{tmp_path}/.file.new").mode == 0o600
+    assert (tmp_path / "mode").read_text() == "600\n"
 
 
 def test_a_mount_point_is_overwritten_in_place_with_a_shorter_text(tmp_path, monkeypatch, warnings):
     (tmp_path / "file").write_text("a long text")
     monkeypatch.setattr(os, "replace", failing_with(errno.EBUSY))
-    with ManagedFile(f"{tmp_path}/file", "", "", warnings.append) as file:
+    with ManagedFile(f"{tmp_path}/file", [], [], warnings.append) as file:
         file.update(b"short")
         assert contents(tmp_path) == {"file": "short", ".file.orig": "a long text"}
     assert warnings == [f"the original content is saved in {tmp_path}/.file.orig"]
@@ -106,7 +106,7 @@ def test_a_mount_point_is_overwritten_in_place_with_a_shorter_text(tmp_path, mon
 def test_any_other_failure_to_rename_changes_nothing(tmp_path, monkeypatch, warnings):
     (tmp_path / "file").write_text("old")
     monkeypatch.setattr(os, "replace", failing_with(errno.EIO))
-    with pytest.raises(OSError), ManagedFile(f"{tmp_path}/file", "", "", warnings.append) as file:
+    with pytest.raises(OSError), ManagedFile(f"{tmp_path}/file", [], [], warnings.append) as file:
         file.update(b"new")
     assert contents(tmp_path) == {"file": "old"}
 
@@ -181,9 +181,9 @@ def test_only_a_file_that_render_did_not_create_has_an_original_which_is_saved_o
     if original:
         (tmp_path / "file").write_text("by hand")
     for text in (b"one", b"two"):
-        with ManagedFile(f"{tmp_path}/file", "", "", warnings.append) as file:
+        with ManagedFile(f"{tmp_path}/file", [], [], warnings.append) as file:
             file.update(text)
-    with pytest.raises(ClientError), ManagedFile(f"{tmp_path}/file", "", "false", warnings.append) as file:
+    with pytest.raises(ClientError), ManagedFile(f"{tmp_path}/file", [], ["false"], warnings.append) as file:
         file.update(b"three")
     assert contents(tmp_path) == {"file": "two", **original}
     assert len(warnings) == len(original)
@@ -193,13 +193,13 @@ def test_only_a_file_that_render_did_not_create_has_an_original_which_is_saved_o
 def test_the_text_of_an_interrupted_run_is_checked_again(tmp_path, warnings, check, end):
     (tmp_path / "file").write_text("unchecked")
     (tmp_path / ".file.old").write_text("good")
-    with pytest.raises(Rejected, match=end), ManagedFile(f"{tmp_path}/file", check, "", warnings.append) as file:
+    with pytest.raises(Rejected, match=end), ManagedFile(f"{tmp_path}/file", [check], [], warnings.append) as file:
         file.check(b"unchecked")
 
 
 def test_the_previous_text_is_restored_after_several_were_checked_in_place(tmp_path, warnings):
     (tmp_path / "file").write_text("old")
-    with ManagedFile(f"{tmp_path}/file", "false", "", warnings.append) as file:
+    with ManagedFile(f"{tmp_path}/file", ["false"], [], warnings.append) as file:
         for text in (b"one", b"two"):
             with pytest.raises(Rejected):
                 file.check(text)
@@ -217,7 +217,7 @@ def test_a_file_whose_permissions_cannot_be_copied_is_overwritten_in_place_if_it
     monkeypatch.setattr(os, "access", lambda path, mode: writable)
     with (
         nullcontext() if writable else pytest.raises(PermissionError),
-        ManagedFile(str(path), "", "", warnings.append) as file,
+        ManagedFile(str(path), [], [], warnings.append) as file,
     ):
         file.update(b"")
     assert (path.read_text(), FilePermissions.of(str(path)).mode) == ("" if writable else "old", 0o640)
@@ -232,7 +232,7 @@ def test_a_failure_to_overwrite_in_place_restores_the_previous_text(tmp_path, mo
     (tmp_path / "file").write_text("old")
     monkeypatch.setattr(os, "replace", failing_with(errno.EBUSY))
     monkeypatch.setattr(os, "fsync", fail_once)
-    with ManagedFile(f"{tmp_path}/file", "", "", warnings.append) as file:
+    with ManagedFile(f"{tmp_path}/file", [], [], warnings.append) as file:
         with pytest.raises(OSError):
             file.update(b"a longer text")
         assert (tmp_path / "file").read_text() == "old"
@@ -242,13 +242,13 @@ def test_a_missing_directory_and_a_path_that_is_no_file_are_rejected(tmp_path, w
     with pytest.raises(Rejected, match="there is no directory"), lock_directory(f"{tmp_path}/no", warnings.append):
         pass
     with pytest.raises(Rejected, match="not a regular file"):
-        ManagedFile(str(tmp_path), "", "", warnings.append)
+        ManagedFile(str(tmp_path), [], [], warnings.append)
 
 
 def test_a_failed_reload_is_repeated_with_the_previous_text_and_an_unchanged_text_causes_none(tmp_path, warnings):
     (tmp_path / "file").write_text("old")
     reload = f"cat {tmp_path}/file >>{tmp_path}/loaded; false"
-    with ManagedFile(f"{tmp_path}/file", "", reload, warnings.append) as file:
+    with ManagedFile(f"{tmp_path}/file", [], [reload], warnings.append) as file:
         assert file.update(b"old") is False
         with pytest.raises(ClientError):
             file.update(b"new,")

@@ -40,9 +40,9 @@ def run(arguments: Arguments) -> int:
         raise UsageError(f"copy: the destination {destination!r} must begin with / or ~/; --node selects the members")
     if not destination.isprintable():
         raise UsageError(f"copy: the destination {destination!a} contains an invisible character")
-    check = arguments.text("check")
-    if check and not check.strip():
-        raise UsageError("option --check: the command is empty")
+    checks = tuple(arguments.texts("check"))
+    for warning in arguments.shell_warnings():
+        arguments.warn(warning)
     content, mode = _read_file(path)
     if not arguments.flag("allow_private"):
         _reject_private(path, content, mode)
@@ -53,11 +53,11 @@ def run(arguments: Arguments) -> int:
         mode & NEW_FILE_MODE_MAX,
         content,
         arguments.flag("in_place"),
-        check,
+        checks,
         arguments.flag("backup"),
     )
     if options.is_diff:
-        if check:
+        if checks:
             arguments.warn("note: --diff does not run the --check command")
         return SignedOrRollingQuery(options, EXEC_QUERY, diff_payload(copy, arguments.flag("allow_private"))).run()
     if copy.needs_pieces:

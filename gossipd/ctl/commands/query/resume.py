@@ -40,7 +40,6 @@ REPEATED_OPTIONS = (
     "key",
     "input",
     "output_dir",
-    "check",
 )
 REPEATED_FLAGS = ("sign", "require_handler", "force", "keep_order", "follow", "allow_private", "in_place", "backup")
 FILTERS = ("tag", "service", "exclude")
@@ -165,6 +164,7 @@ class StoppedRun:
         arguments = self._arguments
         options = self._options
         words = ["gossipctl", arguments.name, *_repeat_options(arguments, REPEATED_OPTIONS), *flags]
+        words += [word for check in arguments.texts("check") for word in ("--check", check)]
         if arguments.text("output") not in ("", FOLD if options.is_exec else ""):
             words += ["--output", arguments.text("output")]
         words += [f"--{key.replace('_', '-')}" for key in REPEATED_FLAGS if arguments.flag(key)]

@@ -57,7 +57,11 @@ def run(arguments: Arguments) -> int:
         raise UsageError("render needs the name of a file; --diff shows the text without writing it")
     arguments.service()  # an invalid name is reported before anything is locked
     block = _block(arguments)
+    for warning in arguments.shell_warnings():
+        arguments.warn(warning)
     if arguments.flag("diff"):
+        if arguments.texts("check"):
+            warn("note: --diff does not run the --check command")
         _show_difference(arguments, path, block)
         return Exit.OK
     try:
@@ -148,11 +152,9 @@ def _show_difference(arguments: Arguments, path: str, block: Block | None) -> No
 
 def _update_file(arguments: Arguments, path: str, block: Block | None) -> None:
     """Render and check the text, replace the file at `path` if it differs, and record its members."""
-    for warning in arguments.shell_warnings():
-        warn(f"warning: {warning}")
     in_place = arguments.flag("in_place")
     merge = block.merge if block else None
-    with ManagedFile(path, arguments.text("check"), arguments.text("reload"), warn, merge, in_place) as file:
+    with ManagedFile(path, arguments.texts("check"), arguments.texts("reload"), warn, merge, in_place) as file:
         draft = _Draft(arguments, path, block, file.before or b"")
         draft.safeguard.verify(draft.text, draft.left_out)
         with _signals_as_interrupts():  # unchecked text must not stay installed if the process is terminated

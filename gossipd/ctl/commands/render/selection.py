@@ -50,7 +50,7 @@ def select_members(arguments: Arguments, path: str, text: str) -> Selection:
     """Return the members for a file with `text` and with records next to `path`. Raises ClientError or UsageError."""
     service = arguments.service()
     selected, everyone = _fetch_members(arguments, text)
-    if arguments.warnings and not selected:
+    if arguments.has_list_as_filter and not selected:
         raise UsageError("no member matches --tag, which looks like a list")
     if service:
         selected = providers_of(service, selected)

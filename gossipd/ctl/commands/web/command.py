@@ -36,7 +36,7 @@ STOP_REASONS = {
 
 def run(arguments: Arguments) -> int:
     """Write the page to the --write file, or serve it until it is stopped, and return the exit status."""
-    if arguments.flag("in_place") and not arguments.text("write"):
+    if arguments.flag("in_place") and not arguments.texts("write"):
         raise UsageError("option --in-place needs --write")
     if since := arguments.text("since"):
         arguments.values["since"] = with_date(since, time())  # the server may run past midnight
@@ -44,14 +44,15 @@ def run(arguments: Arguments) -> int:
             warn(warning)
     # The server needs this too, so that a missing daemon or permission is reported on the terminal.
     history = History(Cluster(read_daemon(arguments)), read_changes(arguments))
-    if path := arguments.text("write"):
+    if paths := arguments.texts("write"):
         page = render_page(page_data(history, arguments.text("since"), live=False))
-        try:
-            save(path, page.encode(), arguments.flag("in_place"))
-        except BrokenPipeError:
-            pass  # a reader such as `head` may stop early
-        except OSError as error:
-            raise CommandFailed(Exit.ERROR, f"cannot write {path}: {error.strerror}") from None
+        for path in dict.fromkeys(paths):
+            try:
+                save(path, page.encode(), arguments.flag("in_place"))
+            except BrokenPipeError:
+                pass  # a reader such as `head` may stop early
+            except OSError as error:
+                raise CommandFailed(Exit.ERROR, f"cannot write {path}: {error.strerror}") from None
         return Exit.OK
 
     with Server(Feed(arguments, history)) as server:

@@ -55,7 +55,7 @@ def read_daemon(arguments: Arguments) -> Reading:
         # A lost address may be one that only the name server or the RPC port needs.
         has_lost_one = any(one.cause == TroubleCause.ADDRESS and not one.members for one in health.troubles)
         has_address = not has_lost_one or bool(DaemonState(client.stats()).address)
-    if arguments.text("write"):  # A snapshot is made to be passed on.
+    if arguments.texts("write"):  # A snapshot is made to be passed on.
         health = public_health(health)
     return Reading(time(), health, members, has_address)
 

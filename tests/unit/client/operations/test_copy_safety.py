@@ -85,8 +85,8 @@ def stages(run_id):
     return [path for place in ("/dev/shm", "/tmp") for path in Path(place).glob(f"gossipd-pieces.{run_id}.*")]
 
 
-def small(**options):
-    return whole_payload(SMALL._replace(**options))
+def small(check="", **options):
+    return whole_payload(SMALL._replace(checks=(check,) if check else (), **options))
 
 
 def contents(directory):
@@ -101,7 +101,7 @@ def test_a_check_sees_the_new_file_with_its_permissions_beside_the_untouched_old
     before = file.stat()
     assert run(small(check="cat {} file; stat -c '%a %u %n' '{}'; exit 3", in_place=in_place, backup=True)) == (
         1,
-        f"new\nold\n640 {before.st_uid} ~/.gossipd-copy.new\nnot copied: the --check command exited with status 3\n",
+        f"new\nold\n640 {before.st_uid} ~/.gossipd-copy.file\nnot copied: the --check command exited with status 3\n",
     )
     assert (contents(file.parent), file.stat().st_ctime_ns) == ({"file": b"old\n"}, before.st_ctime_ns)
     assert (run(small(check="grep new {}", in_place=in_place))[0], file.read_bytes()) == (0, b"new\n")
@@ -132,6 +132,11 @@ def test_a_cancel_restores_the_file_without_waiting_for_the_check(run, home, fil
     check = f"kill $PPID; for i in $(seq 999); do grep -q old file && exec touch {home}/seen; sleep 0.01; done"
     assert run(small(check=check))[0] == 143
     wait_until((home / "seen").exists, "the check has seen the old file")
+
+
+def test_a_check_works_on_a_file_system_without_hard_links(run, file):
+    payloads = [b"ln() { false; }\n" + small(check=f"grep {word} {{}}") for word in ("old", "new")]
+    assert [(run(payload)[0], file.read_bytes()) for payload in payloads] == [(1, b"old\n"), (0, b"new\n")]
 
 
 def test_a_difference_shows_carriage_returns(run, file):
@@ -181,7 +186,7 @@ def test_the_directory_is_locked_but_a_held_lock_only_delays_the_copy(run, home,
 def test_a_difference_has_no_times_and_changes_nothing(run, home, file):
     before = home.stat().st_mtime_ns
     assert [
-        run(diff_payload(SMALL._replace(check="touch ran", backup=True, **options), False))
+        run(diff_payload(SMALL._replace(checks=("touch ran",), backup=True, **options), False))
         for options in ({}, {"name": "other"}, {"content": b"old\n"})
     ] == [
         (0, "would replace ~/file\n--- ~/file\n+++ new\n@@ -1 +1 @@\n-old\n+new\n"),
@@ -222,10 +227,10 @@ def test_pieces_wait_in_private_and_are_installed_at_once(run, file, run_id):
     assert run(offer_payload(LARGE)) == (0, "")
     assert [run(piece_payload(LARGE, run_id, number)) for number in (1, 2)] == [(0, "")] * 2
     assert ([stage.stat().st_mode & 0o777 for stage in stages(run_id)], file.read_bytes()) == ([0o700], b"old\n")
-    assert run(install_payload(LARGE._replace(check="grep -q ab {}"), run_id))[0] == 0
+    assert run(install_payload(LARGE._replace(checks=("grep -q ab {}",)), run_id))[0] == 0
     assert file.read_bytes() == LARGE.content and not stages(run_id)
     assert is_unchanged(run(offer_payload(LARGE))[1].replace("~", "/").encode())
-    assert [run(offer_payload(LARGE._replace(check=check)))[0] for check in ("test -s {}", "false")] == [0, 1]
+    assert [run(offer_payload(LARGE._replace(checks=(check,))))[0] for check in ("test -s {}", "false")] == [0, 1]
 
 
 def test_two_members_on_one_machine_have_their_own_stages(run, home, run_id):
@@ -274,7 +279,7 @@ def test_only_old_stages_are_swept_and_that_of_another_user_is_not_used(run, run
 
 
 def test_no_version_logs_the_content():
-    copy = SMALL._replace(content=b"aaaaaa", check="my check")
+    copy = SMALL._replace(content=b"aaaaaa", checks=("my check",))
     assert "my check" in logged_command(whole_payload(copy))
     for payload in whole_payload(copy), diff_payload(copy, False):
         assert payload.index(b"YWFh") > LOGGED_COMMAND_BYTES_MAX and "YWFh" not in logged_command(payload)
