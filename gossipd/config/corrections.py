@@ -90,6 +90,14 @@ def cause_suffix(value_type: ValueType, value: object) -> str:
     return f"; {defect}" if defect else ""
 
 
+def value_warning(setting: Setting, value: object) -> str:
+    """Return a warning if a valid value from a TOML file probably means something other than intended, or else ""."""
+    items = value.values() if isinstance(value, dict) else value if isinstance(value, list) else [value]
+    if any(isinstance(item, str) and "\b" in item for item in items):
+        return r"\b in double quotes is a backspace; to keep the backslash, use single quotes"
+    return milliseconds_warning(setting, value)
+
+
 def milliseconds_warning(setting: Setting, value: object) -> str:
     """Return a warning if a valid duration is a bare number that was probably meant as milliseconds, or else ""."""
     if isinstance(setting.value_type, Durations) and isinstance(value, list):

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from gossipd import __version__
-from gossipd.config.source import ConfigSource
+from gossipd.config.source import ConfigSource, printable_name
 
 HELP_WIDTH = 80  # the help has at most this many columns
 
@@ -91,7 +91,7 @@ def parser() -> argparse.ArgumentParser:
     for name, flag in FLAGS.items():
         argument_parser.add_argument(
             name,
-            action="append" if flag.repeatable else "store",
+            action="append",
             dest=f"{flag.section}.{flag.key}",
             type=_parse_tag if flag.key == "tags" else str,
             metavar=flag.metavar,
@@ -115,11 +115,21 @@ def parse(argv: Sequence[str]) -> Arguments:
     """
     parsed = vars(parser().parse_args(argv))
     values: dict[str, dict[str, Any]] = {}
-    for flag in FLAGS.values():
-        value = parsed[f"{flag.section}.{flag.key}"]
-        if value is not None:
-            values.setdefault(flag.section, {})[flag.key] = dict(value) if flag.key == "tags" else value
-    flags = FlagSource(values, handler_specs=parsed["event_handler"])
+    replaced = []
+    for name, flag in FLAGS.items():
+        given = value = parsed[f"{flag.section}.{flag.key}"]
+        if given is None:
+            continue
+        if flag.key == "tags":
+            value = dict(given)
+            replaced += [f"{name} {printable_name(key)}" for key, text in given if text != value[key]]
+        elif not flag.repeatable:
+            value = given[-1]
+            if len(set(given)) > 1 and flag.section != "log":
+                replaced.append(name)
+        values.setdefault(flag.section, {})[flag.key] = value
+    notices = [f"{name}: is given twice, and only the last value counts" for name in dict.fromkeys(replaced)]
+    flags = FlagSource(values, handler_specs=parsed["event_handler"], notices=notices)
     return Arguments(paths=parsed["config"], check_only=parsed["check"], flags=flags)
 
 

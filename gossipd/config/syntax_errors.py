@@ -26,6 +26,8 @@ _PARSER_EXPECTED_COMMA = re.compile("',' delimiter|Unclosed")
 _PARSER_IN_INLINE_TABLE = re.compile("key part|inline table")
 _PARSER_UNCLOSED_STRING = re.compile("character ('|at)|Expected \"'\"|Unterminated string")
 _PARSER_UNCLOSED_LITERAL_STRING = re.compile('^Expected "\'"')
+_PARSER_INVALID_TOML_ESCAPE = re.compile("^(Unescaped|Invalid hex value|Escaped character)")
+_PARSER_INVALID_JSON_ESCAPE = re.compile(r"^Invalid \\")
 
 LINE_SHOWN_MAX = 80
 """The number of characters of the offending line that an error message quotes."""
@@ -59,6 +61,9 @@ def toml_syntax_error(
         position = sum(len(line) + 1 for line in lines_above) + int(match["column"]) - 1
     else:
         position = len(text)
+    if _PARSER_INVALID_TOML_ESCAPE.search(parser_message):
+        # The parser has also read the next character, which may be the end of the line.
+        position = text.rfind("\\", 0, position)
     return _error_at(path, text, position, parser_message, partial(_is_public_toml, tables, secret_keys))
 
 
@@ -123,6 +128,10 @@ def _advice_for(text: str, position: int, parser_message: str) -> _Advice:
     line_start = text.rfind("\n", 0, position) + 1
     line = text[line_start:].partition("\n")[0].rstrip("\r")
     column = position - line_start
+    if _PARSER_INVALID_TOML_ESCAPE.search(parser_message):
+        return _Advice(r"invalid escape: to keep the backslash, put the string in single quotes, or write \\")
+    if _PARSER_INVALID_JSON_ESCAPE.search(parser_message):
+        return _Advice(r"invalid escape: to keep the backslash, write \\")
     if line.strip().startswith("```"):
         return _Advice("remove this line: it is a Markdown code fence, not a setting")
     if column >= len(line):

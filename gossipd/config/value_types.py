@@ -22,6 +22,7 @@ from gossipd.config.source import did_you_mean, printable_name
 from gossipd.core.addresses import ANY_IP6, parse_address
 from gossipd.core.event_filters import KINDS, EventFilter, parse_filter
 from gossipd.errors import CommandError
+from gossipd.model.durations import parse_duration
 
 COUNT_MAX = 1_000_000
 """The upper limit for counts and sizes that have no natural limit."""
@@ -186,7 +187,7 @@ class Seconds(ValueType):
 
     def read(self, value: object) -> float:
         """Return the duration in seconds, or raise ValueError if it is malformed or too short."""
-        seconds = read_duration(value)
+        seconds = _read_any_duration(value)
         if seconds is None or not (seconds >= self._minimum_s or (self._allow_zero and seconds == 0)):
             raise ValueError(self.expected)
         return seconds
@@ -211,7 +212,7 @@ class Durations(ValueType):
             raise ValueError(self.expected)
         durations = []
         for item in value:
-            seconds = read_duration(item)
+            seconds = _read_any_duration(item)
             if seconds is None:
                 raise ValueError(self.expected + got_suffix(item))
             durations.append(seconds)
@@ -492,6 +493,14 @@ def _short_repr(value: object) -> str:
         return ""  # This URL may contain a password.
     text = repr(value).lower() if isinstance(value, bool) else repr(value)
     return text if len(text) <= _VALUE_SHOWN_MAX else ""
+
+
+def _read_any_duration(value: object) -> float | None:
+    """Like `read_duration`, but also accept the units of gossipctl's command line, as in "1d" or "5 min"."""
+    seconds = read_duration(value)
+    if seconds is None and isinstance(value, str):
+        return read_duration(parse_duration(value, require_unit=True))
+    return seconds
 
 
 def read_duration(value: object) -> float | None:

@@ -1,7 +1,7 @@
-"""Reads the durations on gossipctl's command line, such as "90", "1.5s", "1h30m" or "2 days".
+"""Reads the durations on gossipctl's command line and in TOML settings, such as "90", "1.5s", "1h30m" or "2 days".
 
 A duration is a series of numbers with units, which are added up. The units are those of Go and of systemd.time(7).
-Settings are read by `config/value_types.py` instead, because they must mean the same as in Serf.
+Serf's settings are read by `config/value_types.py` instead, because they must mean the same as in Serf.
 
 The module does without `re`, whose import would slow down every command that has a --timeout.
 """

@@ -10,6 +10,8 @@ from gossipd.config.loader import load
 from gossipd.config.syntax_errors import LINE_SHOWN_MAX
 from gossipd.errors import ConfigError
 
+BACKSLASH = r"invalid escape: to keep the backslash, put the string in single quotes, or write \\"
+
 
 def parser_accepts(text):
     """Python's parser reads TOML 1.0 up to 3.14, and TOML 1.1 from 3.15 on."""
@@ -71,8 +73,8 @@ def test_an_unclosed_inline_table_is_reported_where_the_parser_stops(tmp_path):
     [
         ('{\nrole = "web"\n}', "web", "2: tags = {: { and } must be on the same line"),
         ('{ role = "web", }', "web", '2: tags = { role = "web", }: trailing comma'),
-        (r'{ role = "w\x65b" }', "web", r"""2: Unescaped '\' in a string"""),
-        (r'{ role = "\e" }', "\x1b", r"""2: tags = { role = "\e" }: Unescaped '\' in a string"""),
+        (r'{ role = "w\x65b" }', "web", f"2: {BACKSLASH}"),
+        (r'{ role = "\e" }', "\x1b", r"""2: tags = { role = "\e" }: """ + BACKSLASH),
     ],
 )
 def test_what_only_toml_1_1_allows_is_read_or_refused_with_its_line(tmp_path, tags, role, expected):

@@ -73,3 +73,8 @@ def test_reloads_run_in_order_and_those_that_ran_see_a_rollback(ctl, tmp_path, m
     reloads = [f"--reload=echo {number} $(cat file) >>log; {end}" for number, end in enumerate([":", second, ":"], 1)]
     assert ctl("render", "t.j2", "file", *reloads, "--reload=")[0] == status
     assert (tmp_path / "log").read_text().split() == log.split()
+
+
+@pytest.mark.parametrize(("second", "warns"), [("a=1", False), ("b=2", False), ("a=2", True)])
+def test_two_values_for_one_tag_cause_a_warning(ctl, second, warns):
+    assert ("a is given twice" in ctl("tags", "set", "a=1", second)[2]) == warns
