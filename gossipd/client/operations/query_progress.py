@@ -34,6 +34,15 @@ class Unready(NamedTuple):
     needed: tuple[str, ...] = ()  # with LAST_INSTANCE, those services
 
 
+class Hold(NamedTuple):
+    """A batch that will have to wait unless something changes, because it has the last instances of a service."""
+
+    batch: int  # its number, from 1
+    service: str
+    members: list[str]  # those of the batch that have the service up
+    others: dict[str, list[str]]  # the members outside the batch that have the service, by state, such as "drained"
+
+
 class Step(Enum):
     """Something that takes time."""
 
@@ -69,14 +78,17 @@ class Observer:
     def on_poll(self, unready: list[Unready]) -> None:
         """A poll of the current wait has ended. If no member is `unready`, the members are settling."""
 
+    def on_delay(self, unready: list[Unready], wait_s: float) -> None:
+        """Members have held up the current wait, of up to `wait_s`, for a while, or now do so for another reason."""
+
     def on_own_node(self, name: str, is_last: bool) -> None:
         """The daemon's own node is in a paced run, which cannot go on if the script shuts that node down."""
 
     def on_down_first(self, members: dict[str, list[str]]) -> None:
         """Members go first because services are down on them that others have up. They are listed by service."""
 
-    def on_last_instances(self, members: list[Unready]) -> None:
-        """The first batch has to wait, because its `members` have the obstacle LAST_INSTANCE."""
+    def on_holds(self, holds: list[Hold], wait_s: float) -> None:
+        """The run has not begun, and these batches will wait up to `wait_s` if the services stay as they are."""
 
     def on_members_left_out(self, names: list[str]) -> None:
         """These targets of a paced run are not alive, and will not be queried."""

@@ -33,7 +33,7 @@ from gossipd.base.text import to_bytes
 from gossipd.client.blocking import Client, ClientError, Member
 from gossipd.client.calls import PING_QUERY
 from gossipd.client.operations.plan import Plan
-from gossipd.client.operations.query_progress import Observer, Obstacle, Step, Unready
+from gossipd.client.operations.query_progress import Hold, Observer, Obstacle, Step, Unready
 from gossipd.client.operations.rolling_connection import RollingConnection
 from gossipd.client.operations.targets import left_long_ago
 from gossipd.model.services.tags import SERVICE_PREFIX, STARTING, Announcement, ServiceState, announcements
@@ -41,6 +41,7 @@ from gossipd.model.services.tags import SERVICE_PREFIX, STARTING, Announcement, 
 SETTLE_S = 6.0  # with the default checks, a service that hangs is down after 5.1 s: an interval and two timeouts
 POLL_INTERVAL_S = 0.25  # the pause between two readings of the member list
 PING_INTERVAL_S = 2.0  # the time between pings while the members settle; every member has to forward them
+DELAY_REPORT_S = 2.0  # the least time before a wait reports its reason, and between two such reports
 RECONNECT_S = 1.0  # how long one poll waits for a daemon that is restarting
 
 UP_EXPRESSION = "[0-9]+(:(:.*)?)?"  # the values of a service's tag that mean up, on any port
@@ -115,31 +116,45 @@ class Readiness:
         return {name for name in self._expected if self._services_in(ServiceState.DRAINED, name) & needed}
 
     def last_instances(self, batch: list[str]) -> list[Unready]:
-        """Return the members of `batch` on which a service depends, because all its other instances are out of use.
+        """Return the members of `batch` on which a service depends, because all its other instances are out of use."""
+        holds = self.holds([batch]) if batch else []
+        return [
+            Unready(name, Obstacle.LAST_INSTANCE, needed=services)
+            for name in batch
+            if (services := tuple(hold.service for hold in holds if name in hold.members))
+        ]
+
+    def holds(self, batches: list[list[str]]) -> list[Hold]:
+        """Return, from the latest poll, each service whose instances that are up all lie in one of the `batches`.
 
         A service is exempt if one batch could hold all its instances, because the plan then accepts an interruption.
         """
-        if self._plan.is_forced or not batch:
+        if self._plan.is_forced:
             return []
-        providers: dict[str, set[str]] = {}
-        up_elsewhere: set[str] = set()
-        in_batch = set(batch)
-        for name, member in self._members.items():
-            if member.status == "alive" and name not in in_batch:
-                up_elsewhere |= self._services_in(ServiceState.UP, name)
+        numbers = {name: number for number, batch in enumerate(batches, 1) for name in batch}
+        holds = []
+        for service, states in self._instance_states().items():
+            up = [name for name, state in states.items() if state == ServiceState.UP.value]
+            number, *more = {numbers.get(name) for name in up} or [None]
+            if number is None or more or len(states) <= self._plan.size_for(len(states)):
+                continue
+            others: dict[str, list[str]] = {}
+            for name, state in states.items():
+                if numbers.get(name) != number:
+                    others.setdefault(state, []).append(name)
+            if others:
+                holds.append(Hold(number, service, up, others))
+        return sorted(holds)
+
+    def _instance_states(self) -> dict[str, dict[str, str]]:
+        """Return the state of each instance by service and member, or the member's status if it is not alive."""
+        states: dict[str, dict[str, str]] = {}
+        for name, member in sorted(self._members.items()):
             if not left_long_ago(member):
-                for announced in self._services(name):
-                    providers.setdefault(announced.service, set()).add(name)
-        endangered = {
-            service
-            for service, names in providers.items()
-            if service not in up_elsewhere and names - in_batch and len(names) > self._plan.size_for(len(names))
-        }
-        return [
-            Unready(name, Obstacle.LAST_INSTANCE, needed=tuple(sorted(services)))
-            for name in batch
-            if (services := self._services_in(ServiceState.UP, name) & endangered)
-        ]
+                for one in self._services(name):
+                    state = one.state.value if member.status == "alive" else member.status
+                    states.setdefault(one.service, {})[name] = state
+        return states
 
     def wait_for_batch(self, names: list[str]) -> bool:
         """Wait until the members that have just run the script have settled. Return False if the time is up."""
@@ -153,6 +168,8 @@ class Readiness:
         deadline = monotonic() + self._wait_s
         settle_s = SETTLE_S if is_batch else 0.0
         next_ping = 0.0
+        next_report = monotonic() + DELAY_REPORT_S
+        reported: list[Unready] = []
         ready_since: float | None = None
         self.unready = []
         with self._observer.during_wait(names if is_batch else None, self._wait_s):
@@ -168,6 +185,10 @@ class Readiness:
                     if monotonic() >= deadline:
                         self.has_timed_out = True
                         return False
+                    if self.unready != reported and monotonic() >= next_report:
+                        reported = self.unready
+                        next_report = monotonic() + DELAY_REPORT_S
+                        self._observer.on_delay(reported, self._wait_s)
                     ready_since = None
                     settle_s = SETTLE_S
                 elif is_last:

@@ -30,31 +30,35 @@ def choose_batches(
     own_name = DaemonState(client.stats()).name if plan.is_paced else None
     alive = set(targets.alive)
     names = [name for name in targets.nodes if name in alive] if plan.keeps_order and targets.nodes else sorted(alive)
-    first = _members_with_a_service_down(readiness, observer) if readiness else set()
+    down, ignored = _services_not_up(readiness) if readiness else ({}, {})
+    first = {name for members in down.values() for name in members}
     last = None if plan.keeps_order else own_name
     batches = divide(plan, names, first, last)
     if readiness and (drained := readiness.drained_peers(batches[0])):
         batches = divide(plan, names, first | drained, last)
+    holds = readiness.holds(batches) if readiness else []
+    for hold in holds:
+        ignored.pop(hold.service, None)
+    if down:
+        observer.on_down_first(down)
+    if ignored:
+        observer.on_services_ignored(ignored)
     if own_name is not None and own_name in alive:
         observer.on_own_node(own_name, is_last=own_name in batches[-1])
-    if readiness and (members := readiness.last_instances(batches[0])):
-        observer.on_last_instances(members)
+    if holds:
+        observer.on_holds(holds, plan.wait_s or 0.0)
     return batches
 
 
-def _members_with_a_service_down(readiness: Readiness, observer: Observer) -> set[str]:
-    """Return the members on which a service is down that another one has up, and report all that are not up."""
+def _services_not_up(readiness: Readiness) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
+    """Return, by service, the members on which it is down while another has it up, and the rest that lack it."""
     readiness.record_start()
     down: dict[str, list[str]] = {}
     ignored: dict[str, list[str]] = {}
     for name, service in readiness.services_not_up():
         counts = service.state is ServiceState.DOWN and service.service in readiness.at_stake
         (down if counts else ignored).setdefault(service.service, []).append(name)
-    if down:
-        observer.on_down_first(down)
-    if ignored:
-        observer.on_services_ignored(ignored)
-    return {name for names in down.values() for name in names}
+    return down, ignored
 
 
 def divide(plan: Plan, names: list[str], first: Container[str], last: str | None) -> list[list[str]]:

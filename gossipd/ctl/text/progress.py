@@ -37,11 +37,11 @@ class Progress:
         self._describe = describe
         self._shown = False
         self._printing = allocate_lock()  # held by whatever writes to the terminal
-        self._enabled = sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
+        self.is_enabled = sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
         self._started = monotonic()
 
     def __enter__(self) -> Progress:
-        if self._enabled:
+        if self.is_enabled:
             owner = getattr(signal.signal(signal.SIGALRM, self._show), "__self__", None)
             if isinstance(owner, Progress):
                 self._outer = owner
@@ -50,7 +50,7 @@ class Progress:
         return self
 
     def __exit__(self, *exception: object) -> None:
-        if self._enabled:
+        if self.is_enabled:
             if self._outer is None:
                 signal.setitimer(signal.ITIMER_REAL, 0.0)
             signal.signal(signal.SIGALRM, self._outer._show if self._outer else signal.SIG_DFL)

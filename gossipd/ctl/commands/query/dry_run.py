@@ -10,14 +10,20 @@ from gossipd.ctl.commands.query.views import write_pieces
 from gossipd.ctl.text.output import json_line, show
 from gossipd.model.ranges import fold
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:  # it is slow to import, and a plain query does not need it
+    from gossipd.client.operations.query_progress import Hold
 
-def show_batches(options: QueryOptions, targets: Targets, batches: list[list[str]]) -> None:
+
+def show_batches(options: QueryOptions, targets: Targets, batches: list[list[str]], holds: list[Hold]) -> None:
     lines = [f"would run on {pluralize(len(targets.alive), 'member')}: {fold(targets.alive)}"]
     if options.plan:
         lines += [f"batch {number}: {fold(batch)}" for number, batch in enumerate(batches, 1)]
+    lines += [f"batch {hold.batch} would wait for another instance of {hold.service}" for hold in holds]
     if targets.not_alive:
         lines.append(f"not alive: {fold(targets.not_alive)}")
-    record = {"batches": batches, "not_alive": targets.not_alive}
+    waits = [{"batch": hold.batch, "members": hold.members, "service": hold.service} for hold in holds]
+    record = {"batches": batches, "not_alive": targets.not_alive, "waits": waits}
     if options.arguments.text("output") == JSONL:
         write_pieces([json_line(record)])
     else:

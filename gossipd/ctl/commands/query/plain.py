@@ -80,11 +80,11 @@ class PlainQuery:
             targets = select_targets(self._options, sender.client)
             if not targets.alive:
                 raise CommandFailed(Exit.NO_MATCH, "no live member matches")
-            show_batches(self._options, targets, self._preview_batches(targets))
+            self._show_preview(targets)
         return Exit.OK
 
-    def _preview_batches(self, targets: Targets) -> list[list[str]]:
-        return [targets.alive]
+    def _show_preview(self, targets: Targets) -> None:
+        show_batches(self._options, targets, [targets.alive], [])
 
     def _explain_missing_results(self, targets: Targets, summary: QuerySummary) -> None:
         """Say where the script is still running, because Ctrl-C and --timeout look as if they had cancelled it."""

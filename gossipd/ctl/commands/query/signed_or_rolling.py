@@ -14,6 +14,7 @@ from gossipd.client.operations.rolling import preview_batches, run_in_batches
 from gossipd.client.operations.signing import run_signed
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.client.operations.targets import Targets
+from gossipd.ctl.commands.query.dry_run import show_batches
 from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.plain import PlainQuery
 from gossipd.ctl.commands.query.resume import StoppedRun, cancel_command
@@ -52,9 +53,11 @@ class SignedOrRollingQuery(PlainQuery):
             return run_in_batches(self._sender, targets, plan, StepMessages(self._reporter))
         return run_signed(self._sender, targets, StepMessages(self._reporter))
 
-    def _preview_batches(self, targets: Targets) -> list[list[str]]:
+    def _show_preview(self, targets: Targets) -> None:
         plan = self._options.plan
-        return preview_batches(self._sender, targets, plan, StepMessages(self._reporter)) if plan else [targets.alive]
+        messages = StepMessages(self._reporter)
+        batches = preview_batches(self._sender, targets, plan, messages) if plan else [targets.alive]
+        show_batches(self._options, targets, batches, messages.holds)
 
     def _offer_cancel(self, targets: Targets, names: list[str]) -> None:
         if self._options.is_exec:

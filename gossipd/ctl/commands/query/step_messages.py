@@ -15,6 +15,10 @@ from gossipd.ctl.text.short_names import shorten_names
 from gossipd.model.ranges import fold
 from gossipd.model.services.tags import Announcement, describe_state
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:  # resume.py imports this module into an earlier gossipctl, which lacks the class
+    from gossipd.client.operations.query_progress import Hold
+
 NAME_WIDTH = 20  # a longer name would push the reason for a wait off the progress line
 
 _STATUS_PHRASES = {"failed": "it has failed", "left": "it has left the cluster"}
@@ -34,6 +38,7 @@ class StepMessages(Observer):
         self._reporter = reporter
         self._short_names = shorten_names(map(printable, reporter.names), NAME_WIDTH)
         self._unready: list[Unready] | None = None  # from the latest poll of the current wait
+        self.holds: list[Hold] = []
 
     def during(self, step: Step) -> Progress:
         if step is Step.SIGNING_WITH_FILE:  # ssh-keygen needs the line. An agent prompts elsewhere, if at all.
@@ -66,6 +71,12 @@ class StepMessages(Observer):
     def on_poll(self, unready: list[Unready]) -> None:
         self._unready = unready
 
+    def on_delay(self, unready: list[Unready], wait_s: float) -> None:
+        if not self._reporter.progress.is_enabled:  # On a terminal, the progress message has the reason.
+            first, *others = unready
+            more = f" and {len(others)} more" if others else ""
+            warn(f"waiting up to {format_duration(wait_s)} for {first.node}{more}: {describe_unready(first)}")
+
     def on_own_node(self, name: str, is_last: bool) -> None:
         if is_last:
             _warn(
@@ -84,12 +95,15 @@ class StepMessages(Observer):
             "if that service comes up, unless you add --force"
         )
 
-    def on_last_instances(self, members: list[Unready]) -> None:
-        needed = ", ".join(sorted({service for member in members for service in member.needed}))
-        _warn(
-            f"warning: only {clause([member.node for member in members], 'has', 'have')} {needed} up, "
-            "so the run waits for another instance before it starts, unless you add --force"
-        )
+    def on_holds(self, holds: list[Hold], wait_s: float) -> None:
+        self.holds = holds
+        for hold in holds:
+            others = "; ".join(f"{state}: {names_in_sentence(names)}" for state, names in hold.others.items())
+            _warn(
+                f"warning: only {clause(hold.members, 'has', 'have')} {hold.service} up ({others}), so batch "
+                f"{hold.batch} will wait up to {format_duration(wait_s)} for another instance, and the run stops there "
+                "if none comes up. To accept an outage instead, add --force"
+            )
 
     def on_members_left_out(self, names: list[str]) -> None:
         _warn(f"warning: {clause(names, 'is', 'are')} not alive, and will be left out")

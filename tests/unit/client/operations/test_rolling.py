@@ -476,7 +476,9 @@ def test_the_last_instances_get_no_script_until_another_one_is_up(caller, cluste
     names = ["web2", "web3"]
     held = [Unready(name, Obstacle.LAST_INSTANCE, needed=("web",)) for name in names]
     assert (caller.run(Plan(2, wait_s=5), nodes=names).not_back, cluster.sent) == (held, [])
-    assert caller.reported("on_last_instances") == [(held,)]
+    state = "down" if tags is DOWN else "drained" if tags is DRAINED else status
+    assert caller.reported("on_holds") == [([(1, "web", names, {state: ["web1"]})], 5)]
+    assert caller.reported("on_delay") == [(held, 5)]
     for plan in (Plan(1, wait_s=5), Plan(3, wait_s=5), Plan(100, is_percentage=True, wait_s=5)):
         assert groups(caller.run(plan, nodes=names)) == {"done": names}
     cluster.after(3, lambda: cluster.add("web1", {WEB: "80"}))

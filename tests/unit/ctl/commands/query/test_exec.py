@@ -497,7 +497,7 @@ def test_a_mistake_in_copy_cancel_or_follow_sends_nothing(ctl, cluster, home, mo
 
 def test_a_stopped_copy_of_a_private_file_is_resumed_with_the_same_file(ctl, cluster):
     cluster.machines["web3"].outcome = "failed"
-    options = ["--allow-private", "--in-place", "--backup", "--check=test -s '{}'"]
+    options = ["--allow-private", "--in-place", "--backup", "--check=test -s '{}'", "--check=true"]
     err = ctl("copy", "--batch=3", *options, "~/.ssh/id_ed25519", "/a b")[2]
     ctl(*shlex.split(err.partition("To resume: gossipctl ")[2]))
     first, _, resumed = cluster.sent

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.client.operations.query_progress import Obstacle, Step, Unready
-from gossipd.client.operations.readiness import SETTLE_S
+from gossipd.client.operations.readiness import DELAY_REPORT_S, SETTLE_S
 from gossipd.ctl.commands.query.nodes import WORD_LENGTH_MAX, node_values
 from gossipd.ctl.commands.query.resume import CLAUSES_MAX
 from gossipd.ctl.commands.query.step_messages import StepMessages, describe_unready
@@ -114,6 +114,28 @@ def test_the_screen_of_a_run_that_stops(ctl, cluster, mishap):
     mishap(cluster)
     result = ctl("query", "-o", "fold", "--tag=role=web", "--batch=2", "--wait=10s", "deploy")
     assert_screen(f"query/rolling-{mishap.__name__.replace('_', '-')}", screen_of(result))
+
+
+def test_the_screens_of_a_run_and_its_preview_begin_with_the_batch_that_will_wait(roll, cluster):
+    for name in "web2", "web3":
+        cluster.add(name, {"role": "web", WEB: "80", "drain": "yes"})
+    preview = roll("--wait=5m", "--dry-run")
+    assert_screen("query/rolling-preview-of-a-wait", screen_of(preview))
+    waits = [json.loads(roll("--wait=5m", "--dry-run", "--json", *more)[1])["waits"] for more in ([], ["--force"])]
+    assert waits == [[{"batch": 3, "members": ["web1"], "service": "web"}], []]
+    status, _, err = roll("--wait=5m")
+    assert (status, err.startswith(preview[2]), err.count("waiting up to 5m for web1")) == (4, True, 1)
+
+
+@pytest.mark.parametrize(("down_s", "lines"), [(DELAY_REPORT_S - 0.5, 0), (DELAY_REPORT_S + 0.5, 1), (50, 1)])
+def test_without_a_terminal_a_long_wait_gives_its_reason_once(roll, cluster, down_s, lines):
+    def restart(name):
+        cluster.add(name, {WEB: "80:down:refused"})
+        cluster.after(down_s, lambda: cluster.add(name, {WEB: "80"}))
+
+    cluster.script = restart
+    status, _, err = roll("--wait=1m", "--node=web1")
+    assert (status, err.count("for web1: its service web is down")) == (0, lines)
 
 
 def test_the_screen_of_a_run_with_all_warnings(ctl, cluster):
