@@ -1,65 +1,42 @@
-"""Reads the value of --since, an age or a time, for `gossipctl events` and `gossipctl web`."""
+"""The option --since of `gossipctl events` and `gossipctl web`."""
 
 from __future__ import annotations
 
-import re
-from datetime import date, datetime, timedelta
+from time import localtime, strftime
 
-from gossipd.model.durations import parse_duration
-
-LEAP_YEARS_APART_MAX = 8
+from gossipd.ctl.text.output import CommandFailed, Exit
+from gossipd.ctl.times import EXAMPLES, distance_from_now_s, read_time
 
 
-def since_option(text: str) -> str:
-    """Translate the value of gossipctl's --since into journalctl's --since option.
+def read_since(since: str, now: float) -> float:
+    """Return the Unix time that a value of --since stands for. Raises CommandFailed."""
+    moment = read_time(since, now)
+    if moment is None:
+        raise CommandFailed(Exit.ERROR, f"option --since: {since!r} is not a time such as {EXAMPLES}")
+    return max(moment, 0.0)
 
-    `text` is an age ("2h", "1h 30m"), a time that journalctl understands ("yesterday", "10:30", "2026-12-22 10:30"), or
-    an RFC 3339 time as in gossipctl's JSON output.
-    """
-    # systemd 252 does not understand RFC 3339.
-    if re.match(r"\d{4}-\d\d-\d\d(T|.*(Z|[+-]\d\d:?\d\d)$)", text, re.IGNORECASE):
-        try:
-            return f"--since=@{datetime.fromisoformat(text.upper()).timestamp():.6f}"
-        except ValueError:
-            pass  # journalctl will report the invalid time
-    age_s = None if text.lstrip().startswith("+") else parse_duration(text, require_unit=True)  # "+2h" is in the future
-    return f"--since={text}" if age_s is None else f"--since=-{round(age_s)}s"
+
+def since_option(since: str, now: float) -> str:
+    """Translate a value of --since into journalctl's option. Raises CommandFailed."""
+    return f"--since=@{read_since(since, now):.6f}"
 
 
 def with_date(since: str, now: float) -> str:
-    """Return a value of --since that still means the same after midnight: "10:30" becomes "2026-12-22 10:30"."""
-    today = date.fromtimestamp(now)
-    if since in ("today", "yesterday"):
-        return str(today if since == "today" else today - timedelta(days=1))
-    time_format = "%H:%M" if since.count(":") == 1 else "%H:%M:%S"
-    try:
-        return f"{today} {datetime.strptime(since, time_format):{time_format}}"
-    except ValueError:
-        return with_year(since, now)
+    """Return a value of --since that still means the same after midnight: "10:30" becomes "2026-12-22 10:30".
 
-
-def with_year(since: str, now: float) -> str:
-    """Turn a time from gossipctl's text output, such as "Dec 22 10:30", into the latest such date: "2026-12-22 10:30".
-
-    The seconds or the whole time of day may be missing. Any other text is returned unchanged.
+    An age is returned unchanged. Raises CommandFailed.
     """
-    today = date.fromtimestamp(now)
-    time_format = {0: "", 1: " %H:%M"}.get(since.count(":"), " %H:%M:%S")
-    for year in range(today.year, today.year - LEAP_YEARS_APART_MAX - 1, -1):
-        try:
-            moment = datetime.strptime(f"{year} {since.strip()}", f"%Y %b %d{time_format}")
-        except ValueError:
-            continue  # February 29 may exist in an earlier year
-        if moment.date() <= today:
-            return f"{moment:%Y-%m-%d{time_format}}"
+    moment = read_since(since, now)
+    if distance_from_now_s(since) is None and "@" not in since:
+        for pattern in ("%Y-%m-%d", "%Y-%m-%d %H:%M", "%Y-%m-%d %H:%M:%S", "%Y-%m-%d %H:%M:%S %z"):
+            dated = strftime(pattern, localtime(moment))
+            if read_time(dated, now) == moment:
+                return dated
     return since
 
 
 def future_warning(since: str, now: float) -> str:
     """Return a warning if a value of --since is a time that has not come yet, as 23:50 after midnight, or else ""."""
-    dated = with_date(since, now)
-    try:
-        is_future = datetime.fromisoformat(dated.upper()).timestamp() > now
-    except (ValueError, OverflowError):
+    if read_since(since, now) <= now:
         return ""
-    return f"option --since: {dated} is in the future; give an earlier date, or an age such as 2h" if is_future else ""
+    return f"option --since: {with_date(since, now)} is in the future; give an earlier date, or an age such as 2h"

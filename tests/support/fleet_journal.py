@@ -7,26 +7,9 @@ that it starts quickly.
 from __future__ import annotations
 
 import json
-import re
 import sys
-import time
-from datetime import datetime
 from pathlib import Path
 from typing import Any
-
-UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
-
-
-def parse_since(text: str) -> float:
-    """Return the Unix time for a value of --since. Raises ValueError if it is not understood."""
-    if text.startswith("@"):
-        return float(text[1:])
-    if text in ("today", "yesterday"):
-        midnight = datetime.now().replace(hour=0, minute=0, second=0, microsecond=0).timestamp()
-        return midnight if text == "today" else midnight - UNITS_S["d"]
-    if re.fullmatch(r"-(\d+ *[smhdw][a-z]* *)+", text):
-        return time.time() - sum(int(count) * UNITS_S[unit] for count, unit in re.findall(r"(\d+) *([a-z])", text))
-    return datetime.fromisoformat(text).timestamp()
 
 
 def select(entries: list[dict[str, Any]], words: list[str]) -> list[dict[str, Any]]:
@@ -35,7 +18,7 @@ def select(entries: list[dict[str, Any]], words: list[str]) -> list[dict[str, An
     for word in words:
         key, _, value = word.partition("=")
         values.setdefault(key, []).append(value)
-    since_us = parse_since(values["--since"][-1]) * 1e6 if "--since" in values else 0
+    since_us = float(values["--since"][-1].removeprefix("@")) * 1e6 if "--since" in values else 0
     matches = {key: set(wanted) for key, wanted in values.items() if not key.startswith("-")}
 
     def is_selected(entry: dict[str, Any]) -> bool:

@@ -9,7 +9,7 @@ from gossipd.config.sections import HANDLER, HANDLER_SETTINGS, SECTIONS, SERVICE
 from gossipd.config.value_types import Setting
 from gossipd.core.swim.config import PROFILES
 from gossipd.ctl.cli.command_texts import GROUPS, TEXTS
-from gossipd.ctl.cli.help import DURATIONS, ENVIRONMENT, EXIT_CODES, REPETITIONS
+from gossipd.ctl.cli.help import DURATIONS, ENVIRONMENT, EXIT_CODES, REPETITIONS, TIMES
 from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
 from gossipd.ctl.cli.spec_types import Command, Option
 from tests.support.example_toml import ABOUT_HANDLERS, ABOUT_SERVICES
@@ -53,7 +53,8 @@ A duration is either a number of seconds, or a string such as
 .Ql 200ms
 or
 .Ql 1h30m .
-The units are ns, us, ms, s, m and h.
+The units are those of gossipctl, including ms, s, m, h, d and w.
+Serf's JSON files allow only ns, us, ms, s, m and h.
 A number that looks like milliseconds still means seconds, but causes a warning.
 An address is a host name or an IP address with an optional port, written as
 host, host:port or [v6]:port.
@@ -178,6 +179,7 @@ def gossipctl_page() -> str:
             _list(OUTPUT_OPTIONS),
             ".Pp\n",
             _text(DURATIONS),
+            _text(TIMES),
             ".Pp\n",
             _text(REPETITIONS),
             ".Sh COMMANDS\n",

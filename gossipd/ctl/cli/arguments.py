@@ -333,9 +333,9 @@ def _parse_option(word: str, rest: Iterator[str], known: dict[str, Option], argu
     if option is None:
         if arguments.command is None and any(name in options_of(command) for command in COMMANDS.values()):
             raise UsageError(f"option {name} must follow the command")
-        from gossipd.ctl.cli.suggestions import unknown_word
+        from gossipd.ctl.cli.suggestions import unknown_option
 
-        raise UsageError(unknown_word("option", name, list(known)))
+        raise UsageError(unknown_option(name, known))
     if option.kind == FLAG:
         if equals:
             raise UsageError(f"option {name} takes no value")

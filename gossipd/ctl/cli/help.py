@@ -18,6 +18,11 @@ DESCRIPTION_WIDTH_MIN = 24  # with less room beside an option, its description g
 _JOINER = "\N{NO-BREAK SPACE}"  # stands for a space at which no line may end
 
 DURATIONS = "A DURATION is a number of seconds, or has units, as in 500ms, 2m, 1h30m or 1.5d."
+TIMES = (
+    "The options --since and --until take a duration, or a date, a time of day or both: as gossipctl prints them, in "
+    "ISO 8601, or as in systemd.time(7). The time is local unless UTC, an offset, this machine's own abbreviation or a "
+    "name such as Europe/Paris follows. A time of day alone is today's for --since, and the next one for --until."
+)
 REPETITIONS = (
     "The values of a repeatable option add up, in their order. Two different values of --service, --input, --marker, "
     "--failed-for or a silence's --node are an error; running, render --diff and forget --dry-run only warn. "

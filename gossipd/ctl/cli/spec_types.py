@@ -38,6 +38,8 @@ class Option:
 
     With `may_be_empty`, an empty value selects the default. Options that limit the effect of a command must not allow
     this, because an empty value usually comes from an unset shell variable.
+
+    An option `widens` a command if it lifts a safeguard or extends the effect. It is not suggested for an unknown one.
     """
 
     def __init__(
@@ -49,6 +51,7 @@ class Option:
         choices: tuple[str, ...] = (),
         hint: str | tuple[str, ...] = "",
         may_be_empty: bool = False,
+        widens: bool = False,
     ) -> None:
         self.names = names.split()
         self.metavar = metavar
@@ -57,6 +60,7 @@ class Option:
         self.choices = choices
         self.hint = hint or choices
         self.may_be_empty = may_be_empty
+        self.widens = widens
 
     @property
     def key(self) -> str:

@@ -6,7 +6,9 @@ from difflib import get_close_matches
 from shlex import join
 
 from gossipd.ctl.cli.spec import COMMANDS
+from gossipd.ctl.cli.spec_types import Option
 
+OPTION_SIMILARITY_MIN = 0.8  # --tga still finds --tag, but --include does not find --exclude
 ARGUMENTS = "{}"  # in a suggestion, stands for the arguments that the user gave
 
 # The command line to suggest for each unknown command.
@@ -48,10 +50,17 @@ def unknown_command(words: list[str]) -> tuple[str, str]:
     word, *arguments = words
     if word in SUGGESTIONS:
         return f"unknown command {word!r}; run:", SUGGESTIONS[word].replace(ARGUMENTS, join(arguments)).strip()
-    return unknown_word("command", word, list(COMMANDS)), ""
+    return _unknown_word("command", word, get_close_matches(word, COMMANDS)), ""
 
 
-def unknown_word(noun: str, word: str, known: list[str]) -> str:
-    """Return the error message for an unknown `word`, suggesting the most similar of the `known` words."""
-    similar = get_close_matches(word, known, n=1)
+def unknown_option(word: str, known: dict[str, Option]) -> str:
+    """Return the error for an unknown option, which suggests the one that was misspelled or abbreviated."""
+    similar = [name for name in known if name.startswith(word)]
+    similar += get_close_matches(word.lower(), known, cutoff=OPTION_SIMILARITY_MIN)
+    is_negation = word.startswith(("--no-", "--not-"))  # --node is the opposite of --not-node
+    safe = [name for name in similar[:1] if not known[name].widens and (not is_negation or name.startswith("--no-"))]
+    return _unknown_word("option", word, safe)
+
+
+def _unknown_word(noun: str, word: str, similar: list[str]) -> str:
     return f"unknown {noun} {word!r}" + (f"; did you mean {similar[0]}?" if similar else "")

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import re
 import sys
-from datetime import datetime, timedelta
 from time import time
 
 from gossipd.base.text import format_duration, pluralize, printable, to_bytes
@@ -21,6 +19,7 @@ from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, show, show_message, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.tables import table
+from gossipd.ctl.times import EXAMPLES, read_time
 from gossipd.model.silences import LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX
 
 ADD_OPTIONS = ("node", "service", "all", "for", "until", "reason", "force")
@@ -153,17 +152,11 @@ def _length_s(arguments: Arguments) -> float:
 
 
 def seconds_until(text: str, now: float) -> float:
-    """Return the time from `now` to an ISO 8601 time, or to the next such time of day. Raises UsageError."""
-    try:
-        if re.fullmatch(r"\d?\d:\d\d", text):
-            end = datetime.combine(datetime.fromtimestamp(now), datetime.strptime(text, "%H:%M").time())
-            if end.timestamp() <= now:
-                end += timedelta(days=1)
-        else:
-            end = datetime.fromisoformat(text)
-        length_s = end.timestamp() - now
-    except (ValueError, OverflowError):
-        raise UsageError(f"option --until: {text!r} is not a time such as 18:00 or '2026-12-22 18:00'") from None
+    """Return the time from `now` to a value of --until. Raises UsageError."""
+    end = read_time(text, now, is_end=True)
+    if end is None:
+        raise UsageError(f"option --until: {text!r} is not a time such as {EXAMPLES}")
+    length_s = end - now
     if length_s < LENGTH_MIN_S:
         raise UsageError(f"option --until: {text!r} is in the past")
     if length_s > LENGTH_MAX_S:

@@ -20,7 +20,7 @@ from gossipd.ctl.cli.arguments import Arguments, UsageError, options_of
 from gossipd.ctl.commands.members.command import member_json, tags_text
 from gossipd.ctl.connection import connect, is_local_daemon
 from gossipd.ctl.event_lines import Change, ChangeFormatter, change_line, journal_change, line_head
-from gossipd.ctl.since import future_warning, since_option, with_year
+from gossipd.ctl.since import future_warning, since_option
 from gossipd.ctl.text.output import CommandFailed, Exit, colors_wanted, json_line, warn
 from gossipd.ctl.text.payload import payload_json, payload_lines
 from gossipd.ctl.text.progress import exit_when_reader_closes
@@ -177,7 +177,7 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
     size = None if arguments.json else terminal_size()
     formatter = ChangeFormatter(journal.TIME_FORMAT)
     try:
-        since = since_option(with_year(arguments.text("since"), time()))
+        since = since_option(arguments.text("since"), time())
         for change in journal.read_events(since, journal.daemon_match(arguments), kinds=kinds):
             if count == limit:
                 break

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-from datetime import datetime
 from time import time
 from typing import NamedTuple
 
@@ -20,9 +18,8 @@ from gossipd.ctl.journal import (
     read_events,
 )
 from gossipd.ctl.public_health import public_health
-from gossipd.ctl.since import since_option, with_date
+from gossipd.ctl.since import read_since, since_option
 from gossipd.ctl.text.output import warn
-from gossipd.model.durations import parse_duration
 from gossipd.model.troubles import TroubleCause
 
 CHANGES_MAX = 5000  # how many of the newest journal events are read
@@ -63,7 +60,7 @@ def read_daemon(arguments: Arguments) -> Reading:
 def read_changes(arguments: Arguments, silent: bool = False) -> list[Change]:
     """Return the journal's events since --since, oldest first, or none if the journal is unavailable.
 
-    Unless `silent` is set, errors are reported on standard error, and an invalid --since raises ClientError.
+    Unless `silent` is set, errors are reported on standard error, and with --since they raise ClientError.
     """
     if not is_local_daemon(arguments):
         return []
@@ -72,12 +69,9 @@ def read_changes(arguments: Arguments, silent: bool = False) -> list[Change]:
             warn(f"the page shows no past events, because {NO_ACCESS}")
         return []
     since = arguments.text("since")
-    # When daylight saving time ends, journalctl and the timeline could read a local time as two different moments.
-    start = period_start(since, time()) if re.match(r"[0-9]{4}-", since) else None
-    since_text = (since or DEFAULT_SINCE) if start is None else f"@{start:.6f}"
     try:
         # Without --reverse, systemd 252 would return the oldest lines instead of the newest.
-        options = ("--quiet", "--reverse", f"--lines={CHANGES_MAX}", since_option(since_text))
+        options = ("--quiet", "--reverse", f"--lines={CHANGES_MAX}", since_option(since or DEFAULT_SINCE, time()))
         newest_first = [
             Change(moment, fields["event"], member_names(fields), fields.get("reason"))
             for moment, fields in read_events(*options, daemon_match(arguments), silent=silent)
@@ -88,21 +82,12 @@ def read_changes(arguments: Arguments, silent: bool = False) -> list[Change]:
             raise
     except ValueError:
         if since and not silent:
-            raise ClientError(f"option --since: journalctl does not accept {since!r}") from None
+            raise ClientError(f"option --since: journalctl cannot read the events since {since!r}") from None
     except FileNotFoundError:
         pass
     return []
 
 
-def period_start(since: str, now: float) -> float | None:
-    """Return the Unix time that a value of --since stands for, or None if only journalctl understands it.
-
-    The timeline needs the time itself, and must also work on a machine without journalctl.
-    """
-    text = with_date((since or DEFAULT_SINCE).strip().removeprefix("-").removesuffix(" ago"), now)
-    if (age_s := parse_duration(text, require_unit=True)) is not None:
-        return max(now - age_s, 0.0)
-    try:
-        return max(datetime.fromisoformat(text.upper()).timestamp(), 0.0)
-    except (ValueError, OverflowError):
-        return None
+def period_start(since: str, now: float) -> float:
+    """Return the Unix time that a value of --since stands for, which may be empty."""
+    return read_since(since or DEFAULT_SINCE, now)

@@ -15,7 +15,6 @@ from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, find_incidents
 from gossipd.model.shared_tags import SharedTag, find_shared_tags
 
 PERIOD_MIN_S = 60.0  # the period of --since is shown at least this long
-PERIOD_DEFAULT_S = 3600.0  # its length if neither --since nor the journal says when it begins
 WEIGHT_HALVED_S = 3600.0  # an incident of this age counts like a new one of half its size
 MARGIN_MIN_S = 30.0  # the range of an incident includes at least this much time before and after it
 MARGIN_SHARE = 1 / 3  # or else this share of its length
@@ -91,11 +90,9 @@ def _incident(episodes: Sequence[Episode]) -> Incident:
     )
 
 
-def ranges_of(history: History, incidents: Sequence[Incident], period_start: float | None) -> dict[str, Range]:
-    """Return the ranges among which the user chooses. `period_start` is the time of --since, if it is known."""
+def ranges_of(history: History, incidents: Sequence[Incident], period_start: float) -> dict[str, Range]:
+    """Return the ranges among which the user chooses. `period_start` is the time of --since."""
     now = history.cluster.now
-    if period_start is None:
-        period_start = history.changes[0].time if history.changes else now - PERIOD_DEFAULT_S
     period = Range(min(period_start, now - PERIOD_MIN_S), now)
     first = min(period.start, incidents[0].start) if incidents else period.start
     everything = Range(first - (now - first) * ALL_MARGIN_SHARE, now)

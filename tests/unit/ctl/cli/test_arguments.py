@@ -207,3 +207,25 @@ def test_a_time_limit_that_lacks_its_last_unit_gets_a_warning(command, key):
 def test_a_delay_that_lacks_its_last_unit_is_refused(command, key):
     with pytest.raises(UsageError):
         parse([*command.split(), f"--{key}=1h30"]).seconds(key, 0)
+
+
+@pytest.mark.parametrize(
+    ("line", "suggestion"),
+    [
+        ("silence --tag", ""),
+        ("silence --al", ""),
+        ("copy --validate", ""),
+        ("copy --include", ""),
+        ("exec --forks", ""),
+        ("exec --no-service", ""),
+        ("render --empty", ""),
+        ("exec --tga", "--tag"),
+        ("exec --dry", "--dry-run"),
+        ("exec --NODES", "--node"),
+        ("members --fail", "--failed"),
+    ],
+)
+def test_an_option_is_suggested_only_for_a_misspelling_and_never_to_do_more(line, suggestion):
+    with pytest.raises(UsageError) as raised:
+        parse(line.split())
+    assert str(raised.value).partition("did you mean ")[2].rstrip("?") == suggestion

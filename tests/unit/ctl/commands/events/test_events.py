@@ -18,7 +18,7 @@ from gossipd.core.events import MemberEvent, UserEvent
 from gossipd.ctl import event_lines, journal
 from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.commands.events import command as events
-from gossipd.ctl.since import since_option, with_date
+from gossipd.ctl.since import with_date
 from gossipd.ctl.text.output import RED, colored
 from gossipd.daemon.log.member_events import SUMMARY_FIELDS_MAX
 from gossipd.model.incidents import GAP_MAX_S
@@ -84,9 +84,9 @@ def test_past_events_as_json_stop_at_the_count(ctl, machine):
 )
 def test_the_journal_is_asked_for_whole_entries_of_the_daemons_user_and_the_chosen_kinds(ctl, machine, options, kinds):
     machine.journal()
-    ctl("events", "--since=2h", *options)
+    ctl("events", "--since=@7200", *options)
     matches = [f"_UID={os.geteuid()}", *(f"GOSSIPD_EVENT={kind}" for kind in kinds.split())]
-    assert machine.calls("journalctl") == [["--output=json", "--all", "--no-pager", "--since=-7200s", *matches]]
+    assert machine.calls("journalctl") == [["--output=json", "--all", "--no-pager", "--since=@7200.000000", *matches]]
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def test_a_history_without_events_says_why(ctl, machine, script, options, code, 
 
 def test_a_failure_of_journalctl_exits_with_1_and_adds_no_message(ctl, machine):
     machine.journal(then="exit 1")
-    assert ctl("events", "--since=never") == (1, "", "")
+    assert ctl("events", "--since=2h") == (1, "", "")
 
 
 @pytest.mark.parametrize(("silent", "shown"), [(False, "bad time\n"), (True, "")])
@@ -149,28 +149,6 @@ def test_the_events_of_a_stopped_daemon_are_those_of_the_user_that_would_run_it(
     monkeypatch.setattr("pwd.getpwnam", dict.fromkeys(users, SimpleNamespace(pw_uid=77)).__getitem__)
     monkeypatch.setattr("os.getuid", lambda: 1000)
     assert journal.daemon_match(parse(["events", f"--rpc-socket={tmp_path}/{name}"])) == f"_UID={uid}"
-
-
-@pytest.mark.parametrize(
-    ("typed", "passed"),
-    [
-        ("2h", "-7200s"),
-        ("+2h", "+2h"),
-        (" +2h", " +2h"),
-        ("1.5 hrs", "-5400s"),
-        ("1h 30m", "-5400s"),
-        ("24", "24"),
-        ("yesterday", "yesterday"),
-        ("2 hours ago", "2 hours ago"),
-        ("10:30", "10:30"),
-        ("2026-12-22 10:30", "2026-12-22 10:30"),
-        ("2023-11-14t22:13:20.123z", "@1700000000.123000"),
-        ("2023-11-14 23:13:20+01:00", "@1700000000.000000"),
-        ("2023-13-14T22:13Z", "2023-13-14T22:13Z"),
-    ],
-)
-def test_ages_and_timestamps_are_translated_and_the_rest_is_left_to_journalctl(typed, passed):
-    assert since_option(typed) == f"--since={passed}"
 
 
 @pytest.mark.parametrize(("color", "kind"), [(False, "member-leave "), (True, "\x1b[33mmember-leave \x1b[0m")])
@@ -501,8 +479,7 @@ def test_a_payload_wraps_at_words_only_on_a_terminal(ctl, daemon, monkeypatch, t
         ("nov  3", "2023-11-03"),
         ("9:05:07", "2023-11-14 09:05:07"),
         ("Dec 26 23:30", "2022-12-26 23:30"),
-        ("Feb 29 00:00", "2020-02-29 00:00"),
-        ("Feb 30 00:00", "Feb 30 00:00"),
+        ("Feb 29 00:00", "2020-02-29"),
         ("2h", "2h"),
     ],
 )
@@ -515,4 +492,4 @@ def test_since_accepts_the_time_that_the_command_prints(ctl, machine, monkeypatc
     passed = []
     monkeypatch.setattr(journal, "read_events", lambda since, *_, kinds: passed.append(since) or [])
     ctl("events", "--since", event_lines.change_line(LOCAL_MORNING, {"event": "", "member": ""}).strip())
-    assert passed == ["--since=2023-11-14 09:08:07"]
+    assert passed == [f"--since=@{LOCAL_MORNING:.6f}"]

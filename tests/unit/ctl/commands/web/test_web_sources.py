@@ -46,13 +46,14 @@ def test_the_local_journal_is_not_read_for_a_remote_daemon(machine):
     assert read_changes(parse(["web", "--rpc-addr=127.0.0.1:7373"])) == [] and not machine.calls("journalctl")
 
 
-def test_a_failure_of_journalctl_is_an_error_only_if_a_time_was_given(ctl, machine, tmp_path):
+def test_a_failure_of_journalctl_is_an_error_only_if_a_time_was_given(ctl, machine, tmp_path, monkeypatch):
+    monkeypatch.setattr("gossipd.ctl.commands.web.sources.time", lambda: 10_000)
     machine.journal(then="exit 1")
-    error = "gossipctl: option --since: journalctl does not accept 'never'\n"
-    assert ctl("web", f"--write={tmp_path}/page", "--since=never") == (1, "", error)
+    error = "gossipctl: option --since: journalctl cannot read the events since '2h'\n"
+    assert ctl("web", f"--write={tmp_path}/page", "--since=2h") == (1, "", error)
     assert not (tmp_path / "page").exists()
     assert ctl("web", f"--write={tmp_path}/page") == (0, "", "")
-    assert "--since=-3600s" in machine.calls("journalctl")[-1]
+    assert "--since=@6400.000000" in machine.calls("journalctl")[-1]
 
 
 def test_a_user_without_access_to_the_journal_gets_the_page_and_a_warning(ctl, machine, monkeypatch, tmp_path):
@@ -66,7 +67,7 @@ def test_a_user_without_access_to_the_journal_gets_the_page_and_a_warning(ctl, m
 def test_a_silent_reading_of_the_journal_neither_warns_nor_fails(ctl, machine, monkeypatch, capsys, has_access):
     machine.journal(then="exit 1" if has_access else "")
     monkeypatch.setattr("os.getuid", lambda: os.geteuid() + (not has_access))
-    assert (read_changes(parse(["web", "--since=never"]), silent=True), capsys.readouterr().err) == ([], "")
+    assert (read_changes(parse(["web", "--since=2h"]), silent=True), capsys.readouterr().err) == ([], "")
 
 
 @pytest.mark.parametrize(
@@ -74,7 +75,6 @@ def test_a_silent_reading_of_the_journal_neither_warns_nor_fails(ctl, machine, m
     [
         ("", "2026-06-10 11:00"),
         (" -5min ", "2026-06-10 11:55"),
-        ("90", None),
         ("1h 30m", "2026-06-10 10:30"),
         ("2 days ago", "2026-06-08 12:00"),
         ("yesterday", "2026-06-09 00:00"),
@@ -83,12 +83,10 @@ def test_a_silent_reading_of_the_journal_neither_warns_nor_fails(ctl, machine, m
         ("2026-06-01t10:30:00z", "2026-06-01 10:30+00:00"),
         ("9" * 30 + "y", "1970-01-01 00:00+00:00"),
         ("1960-01-01", "1970-01-01 00:00+00:00"),
-        ("3 fortnights", None),
-        ("25:00", None),
     ],
 )
 def test_the_start_of_the_period_is_known_without_journalctl(since, start):
-    expected = start and datetime.fromisoformat(start).timestamp()
+    expected = datetime.fromisoformat(start).timestamp()
     assert period_start(since, datetime(2026, 6, 10, 12).timestamp()) == expected
 
 

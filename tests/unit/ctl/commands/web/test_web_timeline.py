@@ -56,9 +56,9 @@ def ranges(*lists, period_start=NOW - 3600, changes=()):
 
 @pytest.mark.parametrize(
     ("period_start", "times", "start"),
-    [(NOW - 900, [-500], -900), (NOW + 900, [], -60), (None, [-500, -400], -500), (None, [], -3600)],
+    [(NOW - 900, [-500], -900), (NOW + 900, [], -60)],
 )
-def test_the_period_begins_at_since_or_else_with_the_journal(period_start, times, start):
+def test_the_period_begins_at_since(period_start, times, start):
     changes = [change(time, "member-update", "a") for time in times]
     assert ranges(period_start=period_start, changes=changes)["period"] == (start, 0)
 

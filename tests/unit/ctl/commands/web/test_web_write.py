@@ -37,17 +37,17 @@ def old(tmp_path):
 def test_a_written_page_has_escaped_data_and_allows_only_its_own_script_and_style(ctl, daemon, machine, tmp_path):
     machine.journal()
     daemon.backend.member_list.append(a_member("</script>", 14, "failed", reason="silent"))
-    assert ctl("web", f"--write={tmp_path}/page", "--since=2h") == (0, "", "")
+    assert ctl("web", f"--write={tmp_path}/page", "--since=@7200") == (0, "", "")
     page = (tmp_path / "page").read_text("utf-8")
     data = json.loads(page.partition('id="data">')[2].partition("</script>")[0])
-    assert (data["live"], data["timeline"]["since"], data["headline"]) == (False, "2h", "4 members, 1 failed")
+    assert (data["live"], data["timeline"]["since"], data["headline"]) == (False, "@7200", "4 members, 1 failed")
     assert "<table><tr><td>&lt;/script&gt;</td><td>192.0.2.14:7946</td><td>failed</td><td>silent</td></tr>" in page
     assert re.search(r"<noscript>.*a snapshot from \d{4}-\d\d-\d\d [\d:]{8} \S+ \(UTC[+-]\d{4}\)", page, re.DOTALL)
     for element in ("script", "style"):
         texts = re.findall(f"<{element}>(.*?)</{element}>", page, re.DOTALL)
         hashes = [f"'sha256-{b64encode(sha256(text.encode()).digest()).decode()}'" for text in texts]
         assert hashes and f"{element}-src {' '.join(hashes)};" in page
-    assert {"--since=-7200s", f"_UID={os.geteuid()}"} <= set(machine.calls("journalctl")[0])
+    assert {"--since=@7200.000000", f"_UID={os.geteuid()}"} <= set(machine.calls("journalctl")[0])
 
 
 def test_a_page_without_scripts_lists_printable_names_with_the_failed_ones_first(ctl, daemon, machine, tmp_path):
