@@ -129,7 +129,8 @@ def _advice_for(text: str, position: int, parser_message: str) -> _Advice:
     line = text[line_start:].partition("\n")[0].rstrip("\r")
     column = position - line_start
     if _PARSER_INVALID_TOML_ESCAPE.search(parser_message):
-        return _Advice(r"invalid escape: to keep the backslash, put the string in single quotes, or write \\")
+        quotes = "triple single quotes" if "'" in line else "single quotes"
+        return _Advice(rf"invalid escape: to keep the backslash, put the string in {quotes}, or write \\")
     if _PARSER_INVALID_JSON_ESCAPE.search(parser_message):
         return _Advice(r"invalid escape: to keep the backslash, write \\")
     if line.strip().startswith("```"):

@@ -7,13 +7,15 @@ from time import localtime, strftime
 from gossipd.ctl.text.output import CommandFailed, Exit
 from gossipd.ctl.times import EXAMPLES, distance_from_now_s, read_time
 
+TIME_MAX = 2.5e11  # Dates end with the year 9999.
+
 
 def read_since(since: str, now: float) -> float:
     """Return the Unix time that a value of --since stands for. Raises CommandFailed."""
     moment = read_time(since, now)
     if moment is None:
         raise CommandFailed(Exit.ERROR, f"option --since: {since!r} is not a time such as {EXAMPLES}")
-    return max(moment, 0.0)
+    return min(max(moment, 0.0), TIME_MAX)
 
 
 def since_option(since: str, now: float) -> str:

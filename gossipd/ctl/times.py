@@ -23,8 +23,8 @@ _DAYS_FROM_TODAY = {"yesterday": -1, "today": 0, "tomorrow": 1}
 _MONTH = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*"
 _WEEKDAY = re.compile("(mon|tue|wed|thu|fri|sat|sun)(?:[a-z]*day)? ", re.IGNORECASE)
 _DATE_AND_REST = re.compile(
-    rf"""(?P<date> \d{{2,4}}-\d\d?-\d\d? | \d{{8}} | \d{{4}}-?W\d\d(?:-?\d)? | {_MONTH}\ \d\d? | \d\d?\ {_MONTH}
-      | {"|".join(_DAYS_FROM_TODAY)} )
+    rf"""(?P<date> \d{{2,4}}-\d\d?-\d\d? | \d{{4}}/\d\d/\d\d | \d{{8}} | \d{{4}}-?W\d\d(?:-?\d)?
+      | {_MONTH}\ \d\d? | \d\d?\ {_MONTH} | {"|".join(_DAYS_FROM_TODAY)} )
     (?:[^\d+](?=\d) | (?!\d)) (?P<rest>.*)""",
     re.VERBOSE | re.IGNORECASE | re.ASCII,
 )
@@ -59,7 +59,8 @@ def distance_from_now_s(text: str, *, is_end: bool = False) -> float | None:
     if text == "now":
         return 0.0
     if text.startswith("+") or text.endswith(" left"):
-        return _read_span(text.removesuffix(" left"))
+        span = text.removesuffix(" left")
+        return parse_duration(span, require_unit=True) if is_end else _read_span(span)
     if text.startswith("-") or text.endswith(" ago"):
         age_s = _read_span(text.removeprefix("-").removesuffix(" ago"))
         return None if age_s is None else -age_s
@@ -73,13 +74,15 @@ def _read_span(text: str) -> float | None:
 
 
 def _read_calendar_time(text: str, now: float, is_end: bool) -> float | None:
+    text = re.sub(r"\S+ \(UTC([+-]\d+)\)$", r"\1", text)  # The web page has "CET (UTC+0100)".
     if weekday := _WEEKDAY.match(text):
         text = text[weekday.end() :]
     dated = _DATE_AND_REST.fullmatch(text)
     parts = _CLOCK_AND_ZONE.fullmatch(dated["rest"] if dated else text)
-    # Without a date, "03.01" may be a date itself, and "9:00-11:00" a range.
-    if not parts or not (dated or re.match(r"\d+:(?![\d:]*-)", text)):
-        return None
+    if not parts or not (dated or re.match(r"\d+:", text)):
+        return None  # Without a date, "03.01" may be a date itself.
+    if re.match(r"[\d:.]+-", parts[0]) and not (dated and re.match(r"\d{4}", text) and len(parts["hour"] or "") == 2):
+        return None  # Outside of ISO 8601, "9:00-11:00" is a range and has no offset.
     if dated and re.search(_MONTH, dated["date"].lower()) and re.match(r"\d\d(?![:.])", parts[0]):
         return None  # "Jan 3 2027" does not mean 20:27.
     zone = _read_zone(parts["zone"], now) if parts["zone"] else None
@@ -99,7 +102,7 @@ def _read_date(text: str, today: date, is_end: bool) -> date:
     """Raises ValueError if there is no such date."""
     if text in _DAYS_FROM_TODAY:
         return today + timedelta(days=_DAYS_FROM_TODAY[text])
-    for pattern in ("%Y-%m-%d", "%y-%m-%d"):
+    for pattern in ("%Y-%m-%d", "%y-%m-%d", "%Y/%m/%d"):
         with suppress(ValueError):
             return datetime.strptime(text, pattern).date()
     for years in range(LEAP_YEARS_APART_MAX + 1):

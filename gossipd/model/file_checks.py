@@ -11,8 +11,9 @@ from gossipd.model.shell import REDIRECTION_WARNING, has_bash_redirection, is_sc
 
 PLAIN_CHARACTERS = "A-Za-z0-9._+@-"  # A candidate's name has only these, so that it needs no quoting.
 NAME_END_LENGTH_MAX = 200  # This much of the destination's name is kept, which leaves room for a prefix.
-# systemd accepts these units only under their own names, so their candidates get a hidden directory instead.
-EXACT_NAME_SUFFIXES = (".socket", ".mount", ".automount", ".swap")
+# The name of a systemd unit selects its drop-ins and its partner. Its candidate therefore has that name, in a hidden
+# directory, and SYSTEMD_UNIT_PATH leads to the destination's directory.
+UNIT_SUFFIXES = (".service", ".socket", ".timer", ".path", ".target", ".slice", ".mount", ".automount", ".swap")
 
 
 def check_shell(command: str) -> str:

@@ -33,7 +33,7 @@ from gossipd.files.writer import (
     remove_file,
     write_file,
 )
-from gossipd.model.file_checks import EXACT_NAME_SUFFIXES, NAME_END_LENGTH_MAX, PLAIN_CHARACTERS, check_shell
+from gossipd.model.file_checks import NAME_END_LENGTH_MAX, PLAIN_CHARACTERS, UNIT_SUFFIXES, check_shell
 from gossipd.model.generated_files import hidden_sibling
 
 STDERR_FD = 2
@@ -136,14 +136,19 @@ class ManagedFile:
 
     def _run_checks(self, text: bytes) -> str:
         """Describe the first check that rejects `text`, or return "" if there is none."""
+        setup = ""
+        if self._path.endswith(UNIT_SUFFIXES):
+            setup = f'export SYSTEMD_UNIT_PATH={quote(os.path.dirname(self._path))}:"$SYSTEMD_UNIT_PATH"; '
         for number, command in enumerate(self._checks, 1):
             if "{}" in command:
                 path = _create_candidate(self._path, text)
+                script = setup + command.replace("{}", quote(path))
             else:
                 path = self._path
+                script = command
                 self._install(text)
             with open_regular(path) as content:
-                status = _run_shell(command.replace("{}", quote(path)), content, check_shell(command))
+                status = _run_shell(script, content, check_shell(command))
             _remove_candidate(self._path)
             if status:
                 return _describe_failure("--check", number, len(self._checks), status)
@@ -243,7 +248,7 @@ def create_copy(path: str, text: bytes, like: str) -> None:
 
 def _candidate_path(path: str) -> str:
     directory, name = os.path.split(path)
-    if name.endswith(EXACT_NAME_SUFFIXES):
+    if name.endswith(UNIT_SUFFIXES):
         return os.path.join(directory, CANDIDATE_PREFIX, name)
     end = re.split(f"[^{PLAIN_CHARACTERS}]", name)[-1][-NAME_END_LENGTH_MAX:]
     return os.path.join(directory, f"{CANDIDATE_PREFIX}.{end}")
@@ -252,7 +257,7 @@ def _candidate_path(path: str) -> str:
 def _create_candidate(path: str, text: bytes) -> str:
     """Write the file that a check gets instead of `path`, and return its path. Raises Rejected or OSError."""
     candidate = _candidate_path(path)
-    if path.endswith(EXACT_NAME_SUFFIXES):
+    if path.endswith(UNIT_SUFFIXES):
         with suppress(FileExistsError), locate(os.path.dirname(candidate), follow=False) as location:
             os.mkdir(location.name, dir_fd=location.directory)
     create_copy(candidate, text, path)
@@ -263,7 +268,7 @@ def _remove_candidate(path: str) -> None:
     candidate = _candidate_path(path)
     with suppress(OSError):  # An error must not prevent the rollback.
         remove_file(candidate)
-        if path.endswith(EXACT_NAME_SUFFIXES):
+        if path.endswith(UNIT_SUFFIXES):
             with locate(os.path.dirname(candidate), follow=False) as location:
                 os.rmdir(location.name, dir_fd=location.directory)
 

@@ -22,6 +22,8 @@ AGENT = f"/home/{USER}/agent"
 SITE_BYTES = 300_000  # The deployed directory has a file of this size, which cannot be compressed.
 RUN_S = 300.0  # for one command, which may reboot all servers
 POLL_S = 0.1
+# The pages show a terminal, which has a transient progress message instead of these lines.
+PROGRESS = re.compile(r"^gossipctl: waiting up to .*\n", re.MULTILINE)
 COMMAND = re.compile(r"^(\w+[#$]) (.*<<END\n(?:.*\n)*?END|.*)\n((?:(?!\w+[#$] ).*\n)*)", re.MULTILINE)
 
 
@@ -91,6 +93,7 @@ class Fleet:
                 status, actual = self._on_laptop(command)
             else:
                 status, actual = self.type(command)
+            actual = PROGRESS.sub("", actual)
             assert status == (4 if "failed" in output or "stopped" in output else 0), f"{prompt} {command}\n{actual}"
             assert output.strip() == OMITTED or actual == output, f"{prompt} {command}\n{actual}"
 

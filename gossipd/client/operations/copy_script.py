@@ -28,7 +28,7 @@ from typing import NamedTuple
 from gossipd.base.text import to_bytes
 from gossipd.files.links import LINKS_MAX
 from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, compose_with_argument
-from gossipd.model.file_checks import EXACT_NAME_SUFFIXES, NAME_END_LENGTH_MAX, PLAIN_CHARACTERS, check_shell
+from gossipd.model.file_checks import NAME_END_LENGTH_MAX, PLAIN_CHARACTERS, UNIT_SUFFIXES, check_shell
 
 FILE_BYTES_MAX = 16 << 20  # each member holds the pieces in memory, and the sender's daemon serves them to all
 PIECE_BYTES = INPUT_BYTES_MAX
@@ -119,10 +119,12 @@ resolve "$dest"
 [ ! -d "./$file" ] || resolve "$name"
 dest=$here/$file name=$file directory=$here directory_owner=$(stat -c %u .)
 """
+# The holder of the lock removes the candidates that killed copies have left.
 _LOCK = """\
 if [ -r . ] && command -v flock >/dev/null; then
   exec 5<.
   until flock -n 5 2>/dev/null || [ $((lock_wait -= 1)) -lt 0 ]; do sleep 1; done
+  [ "$lock_wait" -lt 0 ] || rm -f .gossipd-copy.??????.* 2>/dev/null || :
 fi
 """
 _OPEN = """\
@@ -170,8 +172,10 @@ check_new() {
   while [ ${#end} -gt "$end_max" ]; do end=${end#?}; done
   candidate=../$work.$end checked=$here.$end
   [ "$here" = "$directory/$work" ] || candidate=new-$end checked=$here/new-$end
-  for suffix in $exact; do
-    case $name in *"$suffix") candidate=./$name checked=$here/$name;; esac
+  for suffix in $units; do
+    [ "${name%"$suffix"}" != "$name" ] || continue
+    candidate=./$name checked=$here/$name
+    export SYSTEMD_UNIT_PATH="$directory:${SYSTEMD_UNIT_PATH-}"
   done
   if ln -T new "$candidate" 2>/dev/null; then
     run_check "$checked" ""
@@ -429,7 +433,7 @@ def _check_functions(checks: tuple[str, ...]) -> str:
         checks=len(checks),
         plain=PLAIN_CHARACTERS,
         end_max=NAME_END_LENGTH_MAX,
-        exact=" ".join(EXACT_NAME_SUFFIXES),
+        units=" ".join(UNIT_SUFFIXES),
         **{f"shell{number}": check_shell(check) for number, check in enumerate(checks, 1)},
     )
     return f"{values}\n{_CHECK}"

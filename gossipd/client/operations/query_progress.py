@@ -35,11 +35,15 @@ class Unready(NamedTuple):
 
 
 class Hold(NamedTuple):
-    """A batch that will have to wait unless something changes, because it has the last instances of a service."""
+    """A batch at which the run will have to wait for a service, unless something changes.
+
+    With `others`, the batch has the last instances that are up, and cannot start. Without them, the service is down on
+    its members, and must come up after the script.
+    """
 
     batch: int  # its number, from 1
     service: str
-    members: list[str]  # those of the batch that have the service up
+    members: list[str]
     others: dict[str, list[str]]  # the members outside the batch that have the service, by state, such as "drained"
 
 

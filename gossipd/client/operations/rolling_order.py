@@ -17,7 +17,7 @@ from collections.abc import Container
 from gossipd.client.blocking import Client
 from gossipd.client.daemon_state import DaemonState
 from gossipd.client.operations.plan import Plan
-from gossipd.client.operations.query_progress import Observer
+from gossipd.client.operations.query_progress import Hold, Observer
 from gossipd.client.operations.readiness import Readiness
 from gossipd.client.operations.targets import Targets
 from gossipd.model.services.tags import ServiceState
@@ -36,9 +36,14 @@ def choose_batches(
     batches = divide(plan, names, first, last)
     if readiness and (drained := readiness.drained_peers(batches[0])):
         batches = divide(plan, names, first | drained, last)
-    holds = readiness.holds(batches) if readiness else []
+    holds = [hold for hold in readiness.holds(batches) if hold.service not in down] if readiness else []
     for hold in holds:
         ignored.pop(hold.service, None)
+    for service, members in down.items():
+        affected = set(members)
+        for number, batch in enumerate(batches, 1):
+            if in_batch := [name for name in batch if name in affected]:
+                holds.append(Hold(number, service, in_batch, {}))
     if down:
         observer.on_down_first(down)
     if ignored:
@@ -46,7 +51,7 @@ def choose_batches(
     if own_name is not None and own_name in alive:
         observer.on_own_node(own_name, is_last=own_name in batches[-1])
     if holds:
-        observer.on_holds(holds, plan.wait_s or 0.0)
+        observer.on_holds(sorted(holds), plan.wait_s or 0.0)
     return batches
 
 

@@ -25,7 +25,7 @@ TIMES = (
 )
 REPETITIONS = (
     "The values of a repeatable option add up, in their order. Two different values of --service, --input, --marker, "
-    "--failed-for or a silence's --node are an error; running, render --diff and forget --dry-run only warn. "
+    "--failed-for or a silence's --node are an error; running, --diff and forget --dry-run only warn. "
     "For any other option the last value wins, with a warning if it is a filter, an address or a directory."
 )
 

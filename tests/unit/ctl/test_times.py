@@ -12,7 +12,7 @@ from gossipd.base.text import rfc3339
 from gossipd.ctl import journal
 from gossipd.ctl.commands.query import running
 from gossipd.ctl.silences import describe_end
-from gossipd.ctl.since import with_date
+from gossipd.ctl.since import TIME_MAX, read_since, with_date
 from gossipd.ctl.times import read_time
 
 
@@ -44,6 +44,7 @@ def central_europe():
         ("tomorrow|2027-01-01|2027-01-01+01:00", "2026-12-31 23:00"),
         ("yesterday UTC|35 hours ago|-1d 11h|-126000", "2026-12-30 00:00"),
         ("23:59:60 UTC", "2026-12-31 23:59:59"),
+        ("2027/01/03 09:00:00|2027-01-03 03:00:00 EST (UTC-0500)|2027-01-03T03:00-05:00", "2027-01-03 08:00"),
         ("@1.5|1970-01-01T00:00:01,500Z", "1970-01-01 00:00:01.5"),
     ],
 )
@@ -65,6 +66,14 @@ def test_an_incomplete_time_lies_back_for_a_start_and_ahead_for_an_end(text, sta
     assert (read_time(text, NOW), read_time(text, NOW, is_end=True)) == (utc(start), utc(end))
 
 
+def test_an_end_needs_all_its_units():
+    assert [read_time(text, NOW, is_end=True) for text in ("1h30", "+1h30", "+30")] == [None] * 3
+
+
+def test_a_start_stays_within_the_calendar():
+    assert [read_since(f"{sign}{'9' * 20}y", NOW) for sign in "-+"] == [0, TIME_MAX]
+
+
 def test_every_printed_time_is_read_back():
     moment = NOW + 3600
     texts = [time.strftime(module.TIME_FORMAT, time.localtime(moment)) for module in (journal, running)]
@@ -75,9 +84,9 @@ def test_every_printed_time_is_read_back():
 @pytest.mark.parametrize(
     "text",
     [
-        "Jan 3 2027",
+        *("Jan 3 2027", "tomorrow 02:00-04:00", "tomorrow 10-12", "2027-01-03 9:00-11:00"),
         *("24", "03.01", "25:00", "9:00-11:00", "6:30 pm", "18:00 Mars/Base", "Feb 30", "2027-02-30", "Mon 2027-01-03"),
-        *(f"2027-01-03 {rest}" for rest in ("18.5", "18,45", "18:45.5", "9:00-12:01", "9:00+14:01", "9:00 UTC+2")),
+        *(f"2027-01-03 {rest}" for rest in ("18.5", "18,45", "18:45.5", "09:00-12:01", "9:00+14:01", "9:00 UTC+2")),
     ],
 )
 def test_a_time_that_cannot_be_read_whole_is_refused_by_name(ctl, machine, text):

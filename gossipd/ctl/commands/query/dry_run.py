@@ -19,10 +19,13 @@ def show_batches(options: QueryOptions, targets: Targets, batches: list[list[str
     lines = [f"would run on {pluralize(len(targets.alive), 'member')}: {fold(targets.alive)}"]
     if options.plan:
         lines += [f"batch {number}: {fold(batch)}" for number, batch in enumerate(batches, 1)]
-    lines += [f"batch {hold.batch} would wait for another instance of {hold.service}" for hold in holds]
+    waits = []
+    for hold in holds:
+        where = "another member" if hold.others else fold(hold.members)
+        lines.append(f"batch {hold.batch} would wait until {hold.service} is up on {where}")
+        waits.append({"batch": hold.batch, "service": hold.service, "members": hold.members, "down": not hold.others})
     if targets.not_alive:
         lines.append(f"not alive: {fold(targets.not_alive)}")
-    waits = [{"batch": hold.batch, "members": hold.members, "service": hold.service} for hold in holds]
     record = {"batches": batches, "not_alive": targets.not_alive, "waits": waits}
     if options.arguments.text("output") == JSONL:
         write_pieces([json_line(record)])

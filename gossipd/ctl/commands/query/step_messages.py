@@ -98,6 +98,8 @@ class StepMessages(Observer):
     def on_holds(self, holds: list[Hold], wait_s: float) -> None:
         self.holds = holds
         for hold in holds:
+            if not hold.others:
+                continue  # `on_down_first` has said it for all batches.
             others = "; ".join(f"{state}: {names_in_sentence(names)}" for state, names in hold.others.items())
             _warn(
                 f"warning: only {clause(hold.members, 'has', 'have')} {hold.service} up ({others}), so batch "

@@ -139,6 +139,12 @@ def test_a_check_works_on_a_file_system_without_hard_links(run, file):
     assert [(run(payload)[0], file.read_bytes()) for payload in payloads] == [(1, b"old\n"), (0, b"new\n")]
 
 
+@pytest.mark.parametrize("run", ["sh"], indirect=True)
+def test_the_next_copy_removes_an_unchecked_file_that_a_crash_has_left(run, home):
+    (home / ".gossipd-copy.ZUDrNm.a.conf").write_text("unchecked")
+    assert (run(small())[0], contents(home)) == (0, {"file": b"new\n"})
+
+
 def test_a_difference_shows_carriage_returns(run, file):
     assert run(diff_payload(SMALL._replace(content=b"old\r\n"), False))[1].endswith("-old\n+old^M\n")
 

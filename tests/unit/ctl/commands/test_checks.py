@@ -72,13 +72,14 @@ def test_the_checked_file_has_the_suffix_and_the_neighbors_but_no_pattern_finds_
     assert (install(name, "new", *checks)[0], Path(name).read_text()) == (0, "new")
 
 
-@pytest.mark.parametrize(
-    ("name", "text"),
-    [("a@.service", "[Service]\nExecStart=/bin/true\n"), ("srv.mount", "[Mount]\nWhat=tmpfs\nWhere=/srv\n")],
-)
-def test_systemd_can_verify_a_unit(install, name, text):
+def test_systemd_verifies_a_unit_with_its_partner_and_its_drop_ins(install):
     check = f"{need_program('systemd-analyze', 'a check of a unit')} verify {{}}"
-    assert [install(name, one, check)[0] for one in (text, "[Unit]\n")] == [0, 1]
+    assert install("true.service", "[Service]\nExecStart=/bin/%p\n", check)[0] == 0
+    assert install("true.socket", "[Socket]\nListenStream=/run/true\n", check)[0] == 0
+    Path("true.service.d").mkdir()
+    Path("true.service.d/a.conf").write_text(second_command := "[Service]\nExecStart=/bin/true\n")
+    assert install("true.service", second_command, check)[0] == 1
+    assert install("true.service", "[Service]\n", check)[0] == 0
 
 
 @pytest.mark.parametrize("command", [["render"], ["copy", "--dry-run"]])

@@ -122,9 +122,16 @@ def test_the_screens_of_a_run_and_its_preview_begin_with_the_batch_that_will_wai
     preview = roll("--wait=5m", "--dry-run")
     assert_screen("query/rolling-preview-of-a-wait", screen_of(preview))
     waits = [json.loads(roll("--wait=5m", "--dry-run", "--json", *more)[1])["waits"] for more in ([], ["--force"])]
-    assert waits == [[{"batch": 3, "members": ["web1"], "service": "web"}], []]
+    assert waits == [[{"batch": 3, "members": ["web1"], "service": "web", "down": False}], []]
     status, _, err = roll("--wait=5m")
     assert (status, err.startswith(preview[2]), err.count("waiting up to 5m for web1")) == (4, True, 1)
+
+
+@pytest.mark.parametrize("size", [1, 2])
+def test_a_preview_waits_for_the_member_whose_service_is_down(roll, cluster, size):
+    find_service_down(cluster)
+    preview = json.loads(roll("--wait=5m", f"--batch={size}", "--dry-run", "--json")[1])
+    assert preview["waits"] == [{"batch": 1, "members": ["web3"], "service": "web", "down": True}]
 
 
 @pytest.mark.parametrize(("down_s", "lines"), [(DELAY_REPORT_S - 0.5, 0), (DELAY_REPORT_S + 0.5, 1), (50, 1)])
