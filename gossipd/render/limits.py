@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import resource
 import signal
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -68,6 +69,8 @@ def run_limited(work: Callable[[], _Result], member_count: int = 0) -> _Result:
             limit = f"limit of {limit_s:.0f} s of CPU time" if is_late else memory_limit
             raise Overrun(f"the template exceeds the {limit}")
 
+    hook = sys.unraisablehook  # It would print the traceback of an Overrun that a finalizer discards.
+    sys.unraisablehook = lambda error: None if error.exc_type is Overrun else hook(error)
     handler = signal.signal(signal.SIGPROF, poll)
     before = resource.getrlimit(resource.RLIMIT_AS)
     is_lowered = _lower_memory_limit(*before)
@@ -79,6 +82,7 @@ def run_limited(work: Callable[[], _Result], member_count: int = 0) -> _Result:
     finally:
         is_running = False
         signal.setitimer(signal.ITIMER_PROF, 0)
+        sys.unraisablehook = hook
         if is_lowered:
             resource.setrlimit(resource.RLIMIT_AS, before)
         signal.signal(signal.SIGPROF, handler or signal.SIG_DFL)

@@ -271,3 +271,20 @@ def test_a_message_quotes_only_the_start_of_a_huge_text():
 def test_another_thread_can_render():
     with ThreadPoolExecutor() as pool:
         assert pool.submit(template("text").render, []).result() == "text"
+
+
+def test_a_limit_that_is_reached_in_a_finalizer_prints_no_traceback(monkeypatch):
+    class Garbage:
+        def __del__(self):
+            monkeypatch.setattr(limits, "_process_bytes", lambda: float("inf"))
+            signal.raise_signal(signal.SIGPROF)
+
+    def work():
+        Garbage()
+        signal.raise_signal(signal.SIGPROF)
+
+    printed = []
+    monkeypatch.setattr("sys.unraisablehook", printed.append)
+    with pytest.raises(limits.Overrun):
+        limits.run_limited(work)
+    assert printed == []
