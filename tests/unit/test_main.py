@@ -111,7 +111,8 @@ def test_a_bind_error_is_one_clear_line(gossipd):
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind(("127.0.0.1", 0))
         port = taken.getsockname()[1]
-        done = subprocess.run([*gossipd, "--bind", f"127.0.0.1:{port}"], cwd=ROOT, capture_output=True, timeout=20)
+        gossipd[gossipd.index("--bind") + 1] = f"127.0.0.1:{port}"
+        done = subprocess.run(gossipd, cwd=ROOT, capture_output=True, timeout=20)
     assert done.returncode == 1 and done.stdout == b""
     assert done.stderr.decode() == f"gossipd: cannot bind 127.0.0.1:{port} (UDP): Address already in use\n"
 
