@@ -39,11 +39,7 @@ def choose_batches(
     holds = [hold for hold in readiness.holds(batches) if hold.service not in down] if readiness else []
     for hold in holds:
         ignored.pop(hold.service, None)
-    for service, members in down.items():
-        affected = set(members)
-        for number, batch in enumerate(batches, 1):
-            if in_batch := [name for name in batch if name in affected]:
-                holds.append(Hold(number, service, in_batch, {}))
+    holds += _holds_of_services_down(down, batches)
     if down:
         observer.on_down_first(down)
     if ignored:
@@ -56,7 +52,7 @@ def choose_batches(
 
 
 def _services_not_up(readiness: Readiness) -> tuple[dict[str, list[str]], dict[str, list[str]]]:
-    """Return, by service, the members on which it is down while another has it up, and the rest that lack it."""
+    """Return, by service, the members on which it is down while another has it up, and others where it is not up."""
     readiness.record_start()
     down: dict[str, list[str]] = {}
     ignored: dict[str, list[str]] = {}
@@ -64,6 +60,17 @@ def _services_not_up(readiness: Readiness) -> tuple[dict[str, list[str]], dict[s
         counts = service.state is ServiceState.DOWN and service.service in readiness.at_stake
         (down if counts else ignored).setdefault(service.service, []).append(name)
     return down, ignored
+
+
+def _holds_of_services_down(down: dict[str, list[str]], batches: list[list[str]]) -> list[Hold]:
+    """Return a hold for each batch and each service that is `down` on members of it."""
+    holds = []
+    for service, members in down.items():
+        affected = set(members)
+        for number, batch in enumerate(batches, 1):
+            if in_batch := [name for name in batch if name in affected]:
+                holds.append(Hold(number, service, in_batch, {}))
+    return holds
 
 
 def divide(plan: Plan, names: list[str], first: Container[str], last: str | None) -> list[list[str]]:
