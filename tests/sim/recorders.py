@@ -19,7 +19,7 @@ from gossipd.core.commands import (
 )
 from gossipd.core.events import Event, QueryEvent, UserEvent
 from gossipd.errors import CommandError
-from tests.sim.host import Host, HostState
+from tests.sim.host import WALL_OFFSET, Host, HostState
 from tests.sim.world import World
 
 NAMED_MAX = 5  # The limit on cases in one message.
@@ -242,7 +242,7 @@ def ask_and_wait(
 def write_snapshot(host: Host) -> bytes:
     """Write the node's current snapshot to `host.disk` and return it. This also works after the process has died."""
     host.core.serf.snapshot.record_member_clock(host.core.serf.clocks.member.time)
-    host.disk = host.core.serf.snapshot.serializer()()
+    host.disk = host.core.serf.snapshot.serializer(host.settings.get(WALL_OFFSET, 0.0))()
     return host.disk
 
 

@@ -18,6 +18,7 @@ from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.serf.snapshot_format import SnapshotParser
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog
+from gossipd.model.services import catalog
 from tests.sim.histories import checker
 from tests.sim.histories.checker import check_history
 from tests.sim.histories.fleet import Fleet
@@ -51,6 +52,11 @@ def unsaved(**fields):
     """Return a patch with which a restart loses these parts of the snapshot."""
     finish = SnapshotParser.finish
     return SnapshotParser, "finish", lambda self: replace(finish(self), **fields)
+
+
+def with_negated_offset():
+    init = SnapshotParser.__init__
+    return SnapshotParser, "__init__", lambda self, rejoins, wall_offset_s: init(self, wall_offset_s=-wall_offset_s)
 
 
 def waiting_while(condition):
@@ -170,6 +176,26 @@ FAULTS = {
         "new a b d; wait 5; reboot d; wait 5; skip 30; restart a",
         [(Departures, "overdue_reboots", lambda *_: {})],
         "4 status fails",
+    ),
+    "a crashed member stays in DNS and files": (
+        "new a b d; wait 5; kill d",
+        [(catalog, "serving_members", lambda members, *_: (members, {}))],
+        "3 removed",
+    ),
+    "failed members are not retried": (
+        "seeds temporary; new a b d e; wait 35; split a b; wait 120",
+        [(Roster, "reconnect", nothing)],
+        "1 members",
+    ),
+    "a query runs again after a restart": (
+        "new a b c d; wait 5; query a; wait 0.01; kill b; start b",
+        [unsaved(query_clock=0)],
+        "2 runs once",
+    ),
+    "the offset of the wall clock has the wrong sign": (
+        "new a b d; wait 5; kill d; wait 15; restart a; restart b; week restarting",
+        [with_negated_offset()],
+        "5 state",
     ),
     "status hides a crash": ("new a b d; wait 5; kill d", [(Node, "troubles", lambda *_: [])], "4 status fails"),
 }

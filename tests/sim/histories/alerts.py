@@ -11,11 +11,10 @@ from gossipd.core.commands import AddSilence
 from gossipd.daemon.handlers.dispatch.alert_text import trouble_event
 from gossipd.model.troubles import Trouble, TroubleCause
 from tests.sim.histories.alert_promises import AFTER_S, AlertPromises
-from tests.sim.histories.fleet import Fleet
+from tests.sim.histories.fleet import EPOCH, Fleet
 from tests.sim.histories.promises import CALM_S
 from tests.sim.histories.steps import draw_history
 
-EPOCH = 1_800_000_000
 SCRIPT_S = 1.0
 LAST_ALL_CLEAR_S = 1500
 STEPS_MAX = 26
@@ -125,7 +124,7 @@ class AlertFleet(Fleet):
 def draw_alert_history(seed):
     """Return an ordinary history with longer waits, and with more failures of services and of the channel."""
     rng = Random(f"{seed}/alerts")
-    history = draw_history(seed)
+    history = [step for step in draw_history(seed) if not step.startswith("seeds")]
     steps = [history.pop(0)] if history[0] == "delay_tags" else []
     ordinary = history[:STEPS_MAX]
     names = ordinary[0].split()[1:]

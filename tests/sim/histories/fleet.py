@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
-from itertools import count
+from itertools import count, pairwise
 from math import inf
+from random import Random
 
 from gossipd.core.addresses import pack_ip
 from gossipd.core.commands import ForgetMany, SendEvent, SetTags, StartQuery
@@ -16,15 +17,17 @@ from gossipd.core.events import MemberEvent, UserEvent
 from gossipd.errors import CommandError
 from tests.sim.histories.model import REBOOT_TIMEOUT_S, SERVICES, Forgetting, Machine, Message, Model
 from tests.sim.histories.process import Process
-from tests.sim.histories.promises import CALM_S, SAVE_S, SLOW_CALM_S, SPREAD_S, Promises, service_tag
+from tests.sim.histories.promises import CALM_S, LISTED_S, SAVE_S, SLOW_CALM_S, SPREAD_S, Promises, service_tag
 from tests.sim.world import PORT, RUNNING, World
 
 RESTART_S = 0.4
+EPOCH = 1_800_000_000
+CLOCK_ERROR_MAX_S = 1_000_000
 LOOKUP_S = 30.0  # The interval at which the daemon resolves its seeds.
 
 
 class Fleet:
-    """Each public method other than `apply` is a step. Machines have all earlier machines as their seeds."""
+    """Each public method other than `apply` is a step."""
 
     _handler_tags: tuple[tuple[str, str], ...] = ()
 
@@ -36,6 +39,8 @@ class Fleet:
         self._next_tick = SAVE_S
         self._next_lookup = 0.0
         self._delays_tags = False
+        self._seeds = "all"
+        self._rng = Random(f"{world.seed}/fleet")
         self._peer_tags_versions: dict[Process, int] = {}
         self.promises = Promises(world, self._model, self._processes)
         world.listeners.append(self._on_event)
@@ -50,8 +55,12 @@ class Fleet:
 
     # Starts
 
+    def seeds(self, which: str) -> None:
+        """Give further machines "all" others as seeds, a "few" at random, or a few that are "temporary"."""
+        self._seeds = which
+
     def new(self, *names: str) -> None:
-        """Install machines at new addresses. They list each other as seeds, and start at almost the same time."""
+        """Install machines at new addresses. They may be seeds of each other, and start at almost the same time."""
         machines = self._model.machines
         names = [name for name in names if name not in machines or self._down(name)]
         for name in names:
@@ -100,9 +109,11 @@ class Fleet:
             self._await_exit(name)
             self._model.unmet.setdefault(name, []).append(self._model.machines[name].witnesses)
         else:
-            world.add(name, start=False)
+            world.add(name, start=False, wall_offset_s=EPOCH + self._rng.uniform(-1, 1) * CLOCK_ERROR_MAX_S)
         world.readdress(name, ip)
         world.hosts[name].disk = b""
+        if self._seeds != "all":
+            seeds = self._rng.sample(seeds, min(len(seeds), self._rng.randint(1, 2)))
         self._boot(Machine(name, ip, world.now, seeds), {service: ("", {}) for service in SERVICES})
 
     def _boot(self, machine: Machine, files: dict) -> None:
@@ -126,10 +137,20 @@ class Fleet:
         world = self._world
         for machine in self._up(*(names or self._model.machines)):
             process = self._processes[machine.name]
-            for seed, source in process.seeds.items():
-                addresses = [world.hosts[seed].address] if seed in world.hosts else []
+            if self._seeds == "temporary" and all(seed in machine.met for seed in machine.seeds):
+                machine.seeds.clear()
+            for seed in dict.fromkeys([*machine.seeds, *process.sources]):
+                source = process.sources[seed]
+                addresses = [world.hosts[seed].address] if seed in world.hosts and seed in machine.seeds else []
                 offer = partial(process.node.rejoiner.offer, source, addresses, delay_s=0.02 * world.rng.random())
                 world.run_in_core(world.hosts[machine.name], offer)
+
+    def _connect_groups(self) -> None:
+        """Add seeds, as an administrator would, where machines have no way to find each other."""
+        self._seeds = self._seeds.replace("temporary", "few")
+        for one, other in pairwise(self._model.groups(met_since=self._world.now - LISTED_S)):
+            other[0].seeds.append(one[0].name)
+            self._resolve_seeds(other[0].name)
 
     # Departures
 
@@ -210,7 +231,7 @@ class Fleet:
             if not machine.is_up:
                 self._await_exit(name)
                 machine.changed_at = self._world.now
-            machine.ip = self._new_ip()
+            machine.ip, machine.moved_at = self._new_ip(), self._world.now
             self._model.ever_left.add(name)
             self._world.readdress(name, machine.ip)
             if machine.is_up:
@@ -358,6 +379,7 @@ class Fleet:
         """End all faults of the network, wait, and check the members, the events, the services and the status."""
         self.heal()
         self._end_pauses()
+        self._connect_groups()
         self.wait(CALM_S)
         deadline = self._world.now + SLOW_CALM_S - CALM_S
         while self._world.now < deadline and self.promises.awaits_direct_contact():

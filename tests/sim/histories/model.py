@@ -24,6 +24,7 @@ class Machine:
     stop: str = ""  # While it has left, this may be "daemon", "reboot" or "poweroff".
     ended_at: float = -inf
     has_retired: bool = False  # It has left for good.
+    moved_at: float = -inf
     is_paused: bool = False
     found_at: float = inf  # When its current process first listed another member.
     joined_at: float = inf  # When it was first in touch with another member.
@@ -89,6 +90,22 @@ class Model:
 
     def departed(self) -> list[Machine]:
         return [machine for machine in self.machines.values() if machine.status != "alive"]
+
+    def groups(self, met_since: float) -> list[list[Machine]]:
+        """Return the running machines in groups that can find each other, by their seeds or from memory."""
+
+        def knows(one: Machine, other: Machine) -> bool:
+            changes = (
+                at for m in (one, other) for at in (m.created_at, m.moved_at, self.forgotten_at.get(m.name, -inf))
+            )
+            return other.name in one.seeds or one.met.get(other.name, -inf) > max(met_since, *changes)
+
+        groups: list[list[Machine]] = []
+        for machine in self.running():
+            near = [group for group in groups if any(knows(machine, one) or knows(one, machine) for one in group)]
+            groups = [group for group in groups if group not in near]
+            groups.append([*(one for group in near for one in group), machine])
+        return groups
 
     def has_path(self, one: Machine, other: Machine) -> bool:
         return not self.is_lossy and (one.name in self.cut_off) == (other.name in self.cut_off)

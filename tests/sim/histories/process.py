@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from math import inf
 from types import SimpleNamespace
 
@@ -46,7 +47,7 @@ class Process:
         self.clock = lambda: world.now
         self.listeners = []
         self.add_listener = self.listeners.append
-        self.seeds = {name: AddressSource(f"joined seed={name}") for name in seeds}
+        self.sources = defaultdict(lambda: AddressSource("joined"))  # By seed.
         self.files = files
         self.node.set_seed_check(lambda: bool(seeds))
         self._world = world

@@ -284,12 +284,17 @@ class Promises:
             self._expect("3 last resort", all(is_used), text)
 
     def _check_removals(self, observer: Machine) -> None:
-        """Check that no member that has left gets traffic, nor a last resort while another can serve."""
+        """Check that no departed member gets traffic, nor a last resort while enough others can serve."""
         model, process = self._model, self._processes[observer.name]
         served = {one.service for one in model.running() if one.serves}
         unwanted = [one for one in model.running() if not one.is_healthy and one.service in served]
         left = [one for one in model.departed() if status_at(self._world.hosts[observer.name], one.name) == "left"]
         unwanted += [one for one in left if one.service in served or self._stop_at(observer.name, one) != "daemon"]
+        failed = [one for one in model.departed() if one not in left]
+        majority = Counter(one.service for one in failed) - Counter(
+            one.service for one in model.running() if one.serves
+        )
+        unwanted += [one for one in failed if one.service not in majority]
         for machine in unwanted:
             # A reused address may be listed for its other owner.
             if all(model.machines[name].ip != machine.ip for name in model.displaced):

@@ -79,4 +79,5 @@ def draw_history(seed: int) -> list[str]:
     if rng.random() < 0.2:
         steps += ["calm", rng.choice(("week", "week restarting"))]
     steps = [step.replace("stop", rng.choice(STOPS)) for step in steps if step != "wait 0"]
-    return ["delay_tags", *steps] if rng.random() < 0.5 else steps
+    modes = ["delay_tags"] if rng.random() < 0.5 else []
+    return [*modes, f"seeds {rng.choice(('all', 'few', 'temporary'))}", *steps]
