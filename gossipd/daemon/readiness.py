@@ -96,6 +96,7 @@ class ViewReadiness:
         return self.awaits_members(), len(self.doubtful())
 
     def with_doubtful(self, members: Iterable[Member]) -> Iterator[Member]:
-        """Return `members` as generated files should see them, with the doubtful ones as alive."""
+        """Return `members` as generated files should see them: the doubtful ones as alive, and no secondhand ones."""
         doubtful = self.doubtful()
+        members = (member for member in members if not member.is_secondhand)
         return chain((member for member in members if member.name not in doubtful), doubtful.values())

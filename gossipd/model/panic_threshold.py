@@ -5,6 +5,7 @@ the fault is probably in the network, and removing them all would turn it into a
 exception a panic threshold. The rules are:
 
 * A member that has left is always dropped. So is a failed member whose address now belongs to a live one.
+* A secondhand member, which the daemon has never seen alive, is always dropped and does not count.
 * Failures form a group if each follows the previous one within TOGETHER_S. The members of a group stay in the file if
   they outnumber the selected members that are alive. Otherwise they are dropped.
 * A dropped member returns while it is failed only if further members depart within TOGETHER_S. A drain or a change of
@@ -53,6 +54,8 @@ class ListedMember(Protocol):
     def incarnation(self) -> int | None: ...
     @property
     def stop(self) -> str | None: ...
+    @property
+    def is_secondhand(self) -> bool: ...
 
 
 M = TypeVar("M", bound=ListedMember)
@@ -66,7 +69,7 @@ class Failure(NamedTuple):
 
 
 def without_left_or_displaced(members: Iterable[M], everyone: Iterable[ListedMember]) -> list[M]:
-    """Return `members` without those that have left, and without failed ones whose address a live member now has.
+    """Return `members` without those that have left or are secondhand, and failed ones at a live member's address.
 
     `everyone` is the whole cluster, which is searched for those live members.
     """
@@ -74,7 +77,9 @@ def without_left_or_displaced(members: Iterable[M], everyone: Iterable[ListedMem
     return [
         member
         for member in members
-        if member.status != "left" and not (member.status == "failed" and member.address in live_addresses)
+        if member.status != "left"
+        and not member.is_secondhand
+        and not (member.status == "failed" and member.address in live_addresses)
     ]
 
 
@@ -92,6 +97,7 @@ def serving_members(
     clock as the members' `since`. `in_file` names the members that the file is known to list now. It is consulted only
     for failures that are not recorded in `before`. `others_alive` counts live members that are left out of `selected`.
     """
+    selected = [member for member in selected if not member.is_secondhand]
     candidates = without_left_or_displaced(selected, everyone)
     failures = {
         member.name: _current_failure(member, before.get(member.name), now, in_file=member.name in in_file)

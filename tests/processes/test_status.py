@@ -43,3 +43,22 @@ def test_all_tests_of_a_healthy_member_pass_and_a_crashed_one_fails_the_first(la
     path = json.loads(out)
     assert (code, path["tests"][0]["result"]) == (4, "failed")
     assert [trouble["cause"] for trouble in path["troubles"] if trouble["members"]] == ["crash"]
+
+
+def test_a_new_machine_reports_an_old_outage_which_does_not_fail_its_playbook(lab):
+    ana, db, new = lab.gossipd("ana"), lab.gossipd("db", tags={"service:db": "5432"}), lab.gossipd("new")
+    lab.start_cluster(ana, db)
+    db.kill()
+    wait_until(lambda: ana.statuses()["db"] == "failed", "the crash is detected")
+    new.start([ana.gossip])
+    code, out, err = new.ctl("status", "--wait", "25s", "--members", "2")
+    assert code == 0 and "all is well" not in out and "not waiting for" in err
+    assert new.ctl("status", "--nagios", "--warn-failed", "10", "--wait", "25s", "--members", "2")[0] == 0
+    assert [one.ctl("status", "--nagios")[0] for one in (ana, new)] == [2, 2]
+    assert new.ctl("status", "--wait", "0.1s")[0] == new.ctl("status", "--members", "2")[0] == 4
+    assert ana.ctl("status", "--wait", "0.1s", "--members", "2")[0] == 4
+    for agent, is_used in (ana, True), (new, False):
+        with agent.client() as client:
+            assert [instance.used for instance in client.services()] == [is_used]
+    assert new.ctl("forget", "db")[0] == 0
+    assert ana.statuses() == new.statuses() == {"ana": "alive", "new": "alive"}

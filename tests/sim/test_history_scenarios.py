@@ -9,8 +9,9 @@ from textwrap import dedent
 import pytest
 
 from gossipd.core.node import Node
-from gossipd.core.serf import messages, queues, state_sync
+from gossipd.core.serf import messages, queues, snapshot_format, state_sync
 from gossipd.core.serf.event_history import EventHistory
+from gossipd.core.serf.members.departure_records import DepartureRecords
 from gossipd.core.serf.members.departures import Departures
 from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Roster
@@ -177,6 +178,21 @@ FAULTS = {
         [(Departures, "overdue_reboots", lambda *_: {})],
         "4 status fails",
     ),
+    "a new member knows of no failure": (
+        "new a b c; wait 5; kill c; wait 70; new d; kill a; reinstall a; wait 20; restart d",
+        [(DepartureRecords, "add", nothing)],
+        "1 departures",
+    ),
+    "a new member uses a dead server": (
+        "new a c; wait 5; kill c; wait 70; new d; wait 5; restart d",
+        [(snapshot_format, "replace", lambda time, is_secondhand: time)],
+        "3 removed",
+    ),
+    "a reboot counts from when a member learns of it": (
+        "new a b d e; wait 5; split d e; wait 40; reboot d; wait 120",
+        [(Roster, "backdate_leave", nothing)],
+        "1 times",
+    ),
     "a crashed member stays in DNS and files": (
         "new a b d; wait 5; kill d",
         [(catalog, "serving_members", lambda members, *_: (members, {}))],
@@ -276,8 +292,7 @@ RACES = {
     "gossip about a drain misses a member": ("new a b c d e f g h; wait 3; skip 100; wait 5; drain d", 9204138),
     "the only peer moves during a stop": ("new a; new b; wait 5; reboot b; move a", 653066540),
     "gossip about a stop misses the only reachable peer": (
-        "new a b c d e f g h i j k l; wait 5; split d i; wait 1; reboot d; wait 8; "
-        "heal; wait 45",  # The others count the reboot's timeout from when they learn of it.
+        "new a b c d e f g h i j k l; wait 5; split d i; wait 1; reboot d; wait 8",
         11,
     ),
 }

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass
 from errno import EACCES
 from math import inf
@@ -73,6 +74,15 @@ class Report(NamedTuple):
     def is_cut_off(self) -> bool:
         """True if the node takes no part in the cluster: no member reaches it, or none lists it."""
         return any(traits_of(one.cause).cuts_off and not one.members for one in self.health.troubles)
+
+    def without_secondhand(self) -> Report:
+        """Return the report without the troubles that concern only members which the daemon has never seen alive."""
+        names = set(self.health.secondhand)
+        health = copy(self.health)
+        health.failed = [name for name in health.failed if name not in names]
+        health.members -= len(self.health.failed) - len(health.failed)
+        health.troubles = [one for one in health.troubles if not (one.members and names.issuperset(one.members))]
+        return self._replace(health=health)
 
 
 class HealthUnknown(GossipdError):

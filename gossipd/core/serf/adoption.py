@@ -70,6 +70,7 @@ class Adoption(Component):
         for entry in tuple(self._roster.departures):
             self._roster.departures.remove(entry.name)
             self._snapshot.forget(entry.name)
+        self._snapshot.reset_horizon()
         self._events.cancel_resume()
         self._restored.clear()
 

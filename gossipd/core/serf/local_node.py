@@ -11,6 +11,7 @@ from gossipd.core.commands import ForceLeave, Join, Leave, SetTags
 from gossipd.core.effects import WARNING, Effect, Notice, Reply
 from gossipd.core.failures import JoinFailure, serf_error_list
 from gossipd.core.serf.change_queue import ChangeQueue, Save
+from gossipd.core.serf.leave_confirmation import LeaveConfirmation
 from gossipd.core.serf.members.roster import ALIVE, Roster
 from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.serf.tags import encode_tags, require_room
@@ -58,6 +59,8 @@ class LocalNode(Component):
         self._flush_events = flush_events
         self._tag_changes = ChangeQueue("tags", save_tags)
         self._leave_command_id = 0
+        self._leave_began_at = 0.0
+        self._leave_confirmation = LeaveConfirmation(shared, self._complete_leave)
         self._leave_intent = b""
         self.left = False  # True when the leave is complete. `Roster.leaving` is True from its start.
         self.joins_without_replay = 0  # The joins in progress that ignore earlier user events.
@@ -123,7 +126,7 @@ class LocalNode(Component):
         """Start a graceful leave. Raise CommandError if one is in progress.
 
         The node broadcasts its leave intent, then the membership layer's leave message, and then keeps responding to
-        probes for `leave_propagate_delay_s` before it replies.
+        probes for `leave_propagate_delay_s`, and until a member has confirmed the leave, before it replies.
         """
         if self.left:
             out.append(Reply(id))
@@ -132,6 +135,7 @@ class LocalNode(Component):
             raise CommandError("Leave already in progress")
         self._roster.leaving = True
         self._leave_command_id = id
+        self._leave_began_at = now
         has_recipients = self._roster.anyone_else_alive()
         stop = Stop(kind=command.kind, timeout_s=ceil(command.reboot_timeout_s))
         states = {announced.state for announced in announcements(self.published_tags)}
@@ -161,12 +165,12 @@ class LocalNode(Component):
         """Take the third step of a leave: keep running while the leave message spreads."""
         if not message_sent:
             out.append(Notice(WARNING, "timed out broadcasting the leave message"))
-        self._timers.set(now + self._config.leave_propagate_delay_s, self._complete_leave)
+        self._leave_confirmation.start(self._leave_began_at, now)
 
     def _complete_leave(self, now: float, out: list[Effect]) -> None:
         """Finish a leave: repeat its intent, deliver the events that are still held, and reply to the command.
 
-        Gossip may have spent all copies of the intent on members that were unreachable or have moved since.
+        A member that gossip has missed would otherwise report a failure until its next push/pull.
         """
         self._memberlist.send_user_to_many(self._leave_intent, out)
         self._flush_events(out)

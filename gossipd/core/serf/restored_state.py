@@ -20,6 +20,7 @@ class DepartureTime:
 
     since: float
     incarnation: int
+    is_secondhand: bool = False
 
 
 @dataclass(slots=True)
@@ -48,6 +49,7 @@ class RestoredState:
     key_fingerprint: str = ""  # The key with which the node encrypted, if it had one and recorded it.
     silences: dict[str, Silence] = field(default_factory=dict)  # By ID.
     stops: dict[str, Stop] = field(default_factory=dict)
+    horizon: int = 0  # See members/departure_records.py.
 
     def with_plausible_clocks(self) -> RestoredState:
         """Return a shallow copy in which each clock that no cluster can have reached is reset to 0."""
@@ -61,6 +63,7 @@ class RestoredState:
             event_clock=event_clock,
             query_clock=query_clock,
             events=events,
+            horizon=min(self.horizon, clock + 1),
             status_ltimes={name: min(ltime, clock) for name, ltime in self.status_ltimes.items()},
             stops={name: stop._replace(ltime=min(stop.ltime, clock)) for name, stop in self.stops.items()},
             pruned={name: replace(prune, ltime=min(prune.ltime, clock)) for name, prune in self.pruned.items()},
@@ -122,7 +125,7 @@ class RestoredState:
         self.stops = {}
         self.pruned = {}
         self.silences = {}
-        self.clock = self.event_clock = self.query_clock = 0
+        self.clock = self.event_clock = self.query_clock = self.horizon = 0
 
     def peers(self, local_name: str) -> dict[str, Address]:
         """Return the valid addresses of the alive and then the failed members by name, except that of `local_name`."""
@@ -157,6 +160,7 @@ class RestoredState:
                     incarnation=time.incarnation,
                     ltime=self.status_ltimes.get(name, 0),
                     last_stop=self.stops.get(name, NO_STOP),
+                    is_secondhand=time.is_secondhand,
                 )
             )
         return entries

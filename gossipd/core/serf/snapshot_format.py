@@ -19,6 +19,8 @@ gossipd adds these lines, which Serf skips as comments:
     # tags: NAME HEX            The metadata of an alive, failed or left member.
     # since: NAME TIME NUMBER   When a member departed, in Unix seconds, and its incarnation. A failed member with a
                                 time but no metadata has been reaped, and is missing.
+    # secondhand: NAME          This node knows a departed member only from the record of a peer.
+    # horizon: N                Such records count only from this Lamport time on.
     # stopped: NAME HEX         The metadata of a member that stopped for a while.
     # status: NAME N            The Lamport time of the last intent about a member.
     # stop: NAME N,KIND,N       The Lamport time and the kind of a member's leave, and its timeout in seconds.
@@ -41,6 +43,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
+from dataclasses import replace
 
 from gossipd.base.text import to_bytes, to_text
 from gossipd.core.serf.event_history import EventHistory, UnsentEvent
@@ -70,6 +73,8 @@ _KEY = b"# key: "
 _FAILED = b"# failed: "
 _LEFT = b"# left: "
 _SINCE = b"# since: "
+_SECONDHAND = b"# secondhand: "
+_HORIZON = b"# horizon: "
 _TAGS = b"# tags: "
 _STOPPED = b"# stopped: "
 _CLUSTER = b"# cluster: "
@@ -88,6 +93,7 @@ _TIME = rb"(-?\d{1,12}\.\d{3})"
 _LTIME = rb"(\d{1,19})"
 _LIMIT = rb"(-inf|-?\d{1,12}\.\d{3})"
 _STATUS_LINE = re.compile(_STATUS + b"(.*) " + _LTIME)
+_HORIZON_LINE = re.compile(_HORIZON + _LTIME)
 _STOP_LINE = re.compile(_STOP + rb"(.*) (\S+)")
 _PRUNED_LINE = re.compile(_PRUNED + b"((?:[0-9a-f]{2}){1,%d}) %b %b" % (NAME_MAX, _TIME, _LTIME))
 _EVENTS_LINE = re.compile(_EVENTS + b" ".join((_LIMIT, _LTIME, _LIMIT, _LTIME)))
@@ -204,6 +210,10 @@ class SnapshotParser:
         elif (fields := _PRUNED_LINE.fullmatch(line)) and len(restored.pruned) < PRUNED_MAX:
             name = to_text(bytes.fromhex(fields[1].decode()))
             restored.pruned[name] = Prune(int(fields[3]), float(fields[2]) - self._wall_offset_s)
+        elif line.startswith(_SECONDHAND) and (name := to_text(line.removeprefix(_SECONDHAND))) in restored.times:
+            restored.times[name] = replace(restored.times[name], is_secondhand=True)
+        elif fields := _HORIZON_LINE.fullmatch(line):
+            restored.horizon = int(fields[1])
         elif not line.startswith(_SKIPPED):
             self._note_damage("unrecognized snapshot line", line)
 
@@ -325,7 +335,10 @@ def serialize(state: RestoredState, wall_offset_s: float, *, has_left: bool) -> 
     for keyword, metadata in (_TAGS, state.tags), (_STOPPED, state.stopped):
         lines += [keyword + to_bytes(f"{name} {meta.hex()}") for name, meta in metadata.items()]
     for name, time in state.times.items():
-        lines.append(_SINCE + to_bytes(f"{name} {time.since + wall_offset_s:.3f} {time.incarnation}"))
+        lines.append(_SINCE + to_bytes(f"{name} {max(0.0, time.since + wall_offset_s):.3f} {time.incarnation}"))
+    lines += [_SECONDHAND + to_bytes(name) for name, time in state.times.items() if time.is_secondhand]
+    if state.horizon:
+        lines.append(_HORIZON + b"%d" % state.horizon)
     lines += [_STATUS + to_bytes(f"{name} {ltime}") for name, ltime in state.status_ltimes.items()]
     lines += [_STOP + to_bytes(name) + b" " + stop.encode() for name, stop in state.stops.items()]
     for name, prune in state.pruned.items():

@@ -1,4 +1,4 @@
-"""Serf's part of a push/pull: the Lamport clocks, status times, left members, recent user events and silences."""
+"""Serf's part of a push/pull: the Lamport clocks, status times, departures, recent user events and silences."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import math
 
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.effects import INFO, Effect, Notice
+from gossipd.core.serf.members.departure_records import DepartureRecords
 from gossipd.core.serf.members.departures import Prune, Stage
 from gossipd.core.serf.members.members import Members
 from gossipd.core.serf.members.missed_prunes import MissedPrunes
@@ -29,6 +30,7 @@ class StateSync(Component):
         self._local_node = members.local_node
         self._events = events
         self._missed_prunes = MissedPrunes(shared, members.roster)
+        self._records = DepartureRecords(shared, members.roster)
         self._silences = silences
         self._next_catch_up = -math.inf  # The earliest time for the next catch-up, in monotonic seconds.
 
@@ -54,7 +56,7 @@ class StateSync(Component):
         out.append(Notice(INFO, text))
         self._memberlist.join([partner], ignore_join_result, now, out)
 
-    def local_state(self, now: float) -> bytes:
+    def local_state(self, join: bool, now: float) -> bytes:
         """Return this node's Serf state, encoded for a push/pull."""
         clocks = self._clocks
         roster = self._roster
@@ -74,6 +76,8 @@ class StateSync(Component):
                 prune_ages_s={name: math.ceil(now - prune.received) for name, prune in roster.pruned.items()},
                 silences=self._silences.encode(now),
                 stops={name: one.last_stop for name, one in roster.departures.left.items() if one.last_stop.ltime},
+                departures=self._records.select(join, now),
+                horizon=self._records.horizon(),
             )
         )
 
@@ -85,7 +89,7 @@ class StateSync(Component):
         """
         state = decode_push_pull(raw)
         self._merge_clocks(state, dialled_by, now, out)
-        self._merge_intents(state, now, out)
+        self._merge_members(state, dialled_by, now, out)
         self._silences.merge_encoded(state.silences, now)
         ignore_old = join and self._local_node.joins_without_replay > 0
         if ignore_old and self.has_joined():
@@ -115,6 +119,20 @@ class StateSync(Component):
                 clock.witness(last_used)
             else:
                 self.catch_up(dialled_by, now, out)
+
+    def _merge_members(self, state: PushPullState, dialled_by: Address | None, now: float, out: list[Effect]) -> None:
+        """Merge the records of departures and the status times. Records from a host without a member are ignored.
+
+        If the records are news, another push/pull follows soon, which passes them on or fetches them from a member.
+        """
+        is_member = dialled_by is None or any(one.address[0] == dialled_by[0] for one in self._memberlist.members.up)
+        if news := self._records.news(state, now):
+            self._memberlist.gossiper.catch_up(now)
+        if is_member:
+            self._records.add(news, now, out)
+        self._merge_intents(state, now, out)
+        if is_member:
+            self._records.adopt_times(state, now)
 
     def _merge_intents(self, state: PushPullState, now: float, out: list[Effect]) -> None:
         """Apply a leave intent for each member that the peer lists as left, and a join intent for each other one."""

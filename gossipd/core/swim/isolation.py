@@ -78,7 +78,8 @@ class Isolation:
         return [
             member
             for member in failed
-            if not member.announced_stop and any(doubt.start <= member.changed <= doubt.end for doubt in doubts)
+            if not (member.announced_stop or member.is_secondhand)
+            and any(doubt.start <= member.changed <= doubt.end for doubt in doubts)
         ]
 
     def _connected_s(self, now: float) -> float:

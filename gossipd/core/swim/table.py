@@ -97,6 +97,7 @@ class Member:
     last_event: str = ""  # The kind of the last event that was delivered about this member.
     shown: tuple[Status, Address, bytes] | None = None  # The status, address and metadata in that event.
     rtt_s: float | None = None  # The median of the latest round-trip times.
+    is_secondhand: bool = False  # It has departed, and this node knows it only from the record of a peer.
 
     def __post_init__(self) -> None:
         self.address = address_of(self.addr, self.port)

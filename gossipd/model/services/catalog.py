@@ -42,6 +42,7 @@ class _Provider(NamedTuple):
     since: float | None
     incarnation: int | None
     stop: str | None = None
+    is_secondhand: bool = False
 
 
 def _with_service_status(member: ListedMember) -> ListedMember:
@@ -49,7 +50,7 @@ def _with_service_status(member: ListedMember) -> ListedMember:
     status = service_status(member)
     if status == member.status:
         return member
-    return _Provider(member.name, member.address, status, member.since, member.incarnation)
+    return _Provider(member.name, member.address, status, member.since, member.incarnation, None, member.is_secondhand)
 
 
 def possibly_running(members: Sequence[M], everyone: Iterable[M]) -> list[M]:
@@ -256,7 +257,7 @@ class Catalog(Generic[M]):
         announced = self._announced[name] = tuple(self._services_of(member))
         self._members[name] = member
         self._indexed[name] = _Provider(
-            name, member.address, member.status, member.since, member.incarnation, member.stop
+            name, member.address, member.status, member.since, member.incarnation, member.stop, member.is_secondhand
         )
         if member.status not in GONE:
             self._live_at[member.address] += 1

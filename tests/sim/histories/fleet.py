@@ -17,7 +17,7 @@ from gossipd.core.events import MemberEvent, UserEvent
 from gossipd.errors import CommandError
 from tests.sim.histories.model import REBOOT_TIMEOUT_S, SERVICES, Forgetting, Machine, Message, Model
 from tests.sim.histories.process import Process
-from tests.sim.histories.promises import CALM_S, LISTED_S, SAVE_S, SLOW_CALM_S, SPREAD_S, Promises, service_tag
+from tests.sim.histories.promises import CALM_S, LISTED_S, SAVE_S, SPREAD_S, Promises, service_tag
 from tests.sim.world import PORT, RUNNING, World
 
 RESTART_S = 0.4
@@ -125,6 +125,12 @@ class Fleet:
         managed = service_tag(machine) | dict(self._handler_tags)
         world.restart(name, snapshot=world.hosts[name].disk, tags=dict(machine.tags), managed_tags=managed)
         self._processes[name] = Process(world, world.hosts[name], machine.seeds, files)
+        world.hosts[name].core.serf.roster.member_listeners.append(partial(self._note_if_alive, machine))
+
+    def _note_if_alive(self, observer: Machine, name: str) -> None:
+        member = self._processes[observer.name].node.member(name)
+        if member and member.is_up and name != observer.name:
+            observer.seen_alive[name] = self._world.now
 
     def _await_exit(self, name: str) -> None:
         for _ in range(30):
@@ -292,6 +298,7 @@ class Fleet:
         for listener in process.listeners:
             listener(event)
         if isinstance(event, MemberEvent):
+            self.promises.check_member_event(machine, [member.name for member in event.members])
             if machine.found_at == inf and process.node.live_addresses():
                 machine.found_at = self._world.now
                 self.promises.review_first_contact(machine)
@@ -381,9 +388,6 @@ class Fleet:
         self._end_pauses()
         self._connect_groups()
         self.wait(CALM_S)
-        deadline = self._world.now + SLOW_CALM_S - CALM_S
-        while self._world.now < deadline and self.promises.awaits_direct_contact():
-            self.wait(CALM_S)
         self.promises.check_after_calm()
 
     def week(self, restarting: str = "") -> None:

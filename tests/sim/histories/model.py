@@ -29,6 +29,7 @@ class Machine:
     found_at: float = inf  # When its current process first listed another member.
     joined_at: float = inf  # When it was first in touch with another member.
     met: dict[str, float] = field(default_factory=dict)  # When it was last in touch with each name.
+    seen_alive: dict[str, float] = field(default_factory=dict)  # When it began to list each name as alive.
     witnesses: set[Machine] = field(default_factory=set)  # Those that can know how its latest process ended.
 
     @property

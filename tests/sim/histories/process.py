@@ -64,6 +64,7 @@ class Process:
         self._saved_version = 0
         self._saved_at = world.now
         self._rendered_from = None
+        self._compared_from = None
 
     def save(self) -> None:
         write_snapshot(self._host)
@@ -109,6 +110,12 @@ class Process:
     def in_dns(self, service: str) -> list[str]:
         entry = self._zones.get().find((service.encode(), b"service", b"test"))
         return [unpack_ip(record.data) for record in entry.records.get(A, ())]
+
+    def is_worth_comparing(self) -> bool:
+        """Return True after each change of the members or of a doubt, and otherwise every few seconds."""
+        previous = self._compared_from
+        self._compared_from = self.node.members_version, self._readiness.uncertain_reason(), self.clock() // 10
+        return previous != self._compared_from
 
     def api_agrees_with_dns(self, service: str) -> bool:
         zones = self._zones.get()

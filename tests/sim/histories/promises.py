@@ -22,12 +22,14 @@ SPREAD_S = 2.0
 LOSSY_SPREAD_S = 12.0  # A push/pull may take until its timeout.
 FILE_S = 5.0
 DNS_S = 15.0
+DETECTION_S = 75.0  # A member that is cut off marks all others as failed within this time.
 CALM_S = 120.0
-SLOW_CALM_S = 1800.0
 GOSSIP_TO_FAILED_S = 60.0
 RECENT_S = 900.0  # `status` reports repeated outages and stalls for this long.
 LISTED_S = 24 * 3600.0
 REMEMBERED_S = 4 * 24 * 3600.0
+
+REAPED = "the member may be reaped"
 
 
 class Broken(Exception):
@@ -39,7 +41,7 @@ def service_tag(machine: Machine) -> dict[str, str]:
 
 
 class Promises:
-    """`counts` says how often each promise was checked, and how often each exception applied instead."""
+    """`counts` says how often each promise was checked, and how often each exception decided a check."""
 
     def __init__(self, world: World, model: Model, processes: dict[str, Process]) -> None:
         self._world = world
@@ -120,6 +122,8 @@ class Promises:
                 self._check_alive(observer, machine)
             for machine in self._model.departed():
                 self._check_departed(observer, machine)
+        for machine in self._model.departed():
+            self._check_agreement(machine)
         for message in self._model.messages.values():
             self._check_delivery(message)
         if len(running) > 1:
@@ -138,33 +142,46 @@ class Promises:
         wanted = "alive", machine.ip, machine.tags | service
         self._expect("1 members", seen == wanted, f"{observer.name} lists {machine.name} as {seen}, not {wanted}")
 
-    def awaits_direct_contact(self) -> bool:
-        """Return True if members disagree about a departure that others do not list, and thus cannot pass on."""
-        hosts = [self._world.hosts[one.name] for one in self._model.running()]
-        for machine in self._model.departed():
-            views = {(str(status_at(host, machine.name)), self._stop_at(host.name, machine)) for host in hosts}
-            if ("", "") in views and len(views) > 2:
-                self._excuse("1 departures", "few members list it")
-                return True
-        return False
-
     def _check_departed(self, observer: Machine, machine: Machine) -> None:
         allowed = self._allowed_statuses(observer, machine)
-        exceptions = dict.fromkeys(filter(None, allowed.values()))
-        for exception in exceptions:
-            self._excuse("1 departures", exception)
         seen = str(status_at(self._world.hosts[observer.name], machine.name))
         text = f"{observer.name} lists {machine.name} as {seen!r}, not as one of {list(allowed)}"
         self._expect("1 departures", seen in allowed, text)
+        if allowed[seen]:
+            self._excuse("1 departures", allowed[seen])
         if seen == "left" and "failed" not in allowed and machine.name not in self._model.displaced:
             kind = self._stop_at(observer.name, machine)
             # An attempt to forget a member is a forced leave.
             if self._model.forgotten_at.get(machine.name, -inf) < machine.ended_at:
                 self._expect("1 stops", kind == machine.stop, f"{observer.name} has {kind!r} for {machine.name}")
+                self._check_time_of_leave(observer, machine)
+
+    def _check_time_of_leave(self, observer: Machine, machine: Machine) -> None:
+        """Check that a leave does not seem more recent to a member that has learned of it late."""
+        late_s = self._processes[observer.name].node.member(machine.name).since - machine.ended_at
+        paused_s = sum(length for _, length in self._model.delays)
+        text = f"{observer.name} dates the leave of {machine.name} {late_s:.0f} s late"
+        self._expect("1 times", late_s < DETECTION_S + paused_s, text)
+
+    def _check_agreement(self, machine: Machine) -> None:
+        """Check that all members list a departure alike, even if none of them can know what has really happened."""
+        views = {}
+        for observer in self._model.running():
+            status = str(status_at(self._world.hosts[observer.name], machine.name))
+            if status or not self._may_be_reaped(machine):
+                views[status, self._stop_at(observer.name, machine)] = observer.name
+        self._expect("1 agreement", len(views) <= 1, f"the members differ about {machine.name}: {views}")
 
     def _stop_at(self, observer: str, machine: Machine) -> str:
         member = self._processes[observer].node.member(machine.name)
         return member.stop if member else ""
+
+    def _may_be_reaped(self, machine: Machine) -> bool:
+        """Return True if a machine ended a day ago, or if a member has not been in touch with it for so long."""
+        times = (
+            one.met.get(machine.name, one.seen_alive.get(machine.name, inf)) for one in self._model.machines.values()
+        )
+        return self._world.now > min(machine.ended_at, *times) + LISTED_S
 
     def _allowed_statuses(self, observer: Machine, machine: Machine) -> dict[str, str]:
         """Return each status that a departed machine may have, with its exception. The status "" means unlisted."""
@@ -175,25 +192,26 @@ class Promises:
             if forgetting.witnesses & machine.witnesses or not machine.witnesses:
                 return {"": ""}
         allowed = {machine.status: ""}
-        met_at = observer.met.get(name, -inf)
-        if met_at == -inf:
-            allowed[""] = "it never met the member"
-        elif now > met_at + LISTED_S:
-            allowed[""] = "the member may be reaped"
+        met_at = max(one.met.get(name, -inf) for one in running)
         is_unordered = bool(model.unmet.get(name))
-        if name in model.forgotten_at and (is_unordered or met_at < model.forgotten_at[name]):
+        if self._may_be_reaped(machine) and now > observer.met.get(name, -inf) + LISTED_S:
+            allowed[""] = REAPED
+        elif met_at == -inf:
+            allowed[""] = "no running machine has met it"
+        elif name in model.forgotten_at and (is_unordered or met_at < model.forgotten_at[name]):
             allowed[""] = "the name was once forgotten"
-        witnesses = [one for one in machine.witnesses & running if now < one.met[name] + LISTED_S]
-        if not witnesses or is_unordered:
-            allowed.setdefault("failed", "no witness runs")
+        if is_unordered or not any(now < one.met[name] + LISTED_S for one in machine.witnesses & running):
+            reason = REAPED if now > machine.ended_at + LISTED_S else "no witness runs"
+            allowed.setdefault("failed", reason)
             if name in model.ever_left:
-                allowed.setdefault("left", "no witness runs")
+                allowed.setdefault("left", reason)
         if name in model.displaced:
             allowed.setdefault("left", "its address was reused")
-            allowed.setdefault("", "its address was reused")
-            if not any(status_at(self._world.hosts[one.name], name) for one in witnesses):
-                allowed.setdefault("failed", "its address was reused")
         return allowed
+
+    def check_member_event(self, observer: Machine, names: list[str]) -> None:
+        strangers = [name for name in names if name not in observer.seen_alive and name != observer.name]
+        self._expect("1 no old news", not strangers, f"{observer.name} has an event for {strangers}")
 
     # 2. Events
 
@@ -254,6 +272,8 @@ class Promises:
     def _check_instances(self, stable_s: dict[tuple[Machine, Machine], float]) -> None:
         """Check each observer's view of an instance that has been reachable and unchanged for this long."""
         for name in dict.fromkeys(observer.name for observer, _ in stable_s):
+            if not self._processes[name].is_worth_comparing():
+                continue
             outdated = self._processes[name].outdated_services()
             self._expect("3 DNS", not outdated, f"the catalog of {name} has missed a change of {outdated}")
             agrees = all(map(self._processes[name].api_agrees_with_dns, self._processes[name].files))
@@ -295,6 +315,7 @@ class Promises:
             one.service for one in model.running() if one.serves
         )
         unwanted += [one for one in failed if one.service not in majority]
+        unwanted += [one for one in model.departed() if one.name not in observer.seen_alive]
         for machine in unwanted:
             # A reused address may be listed for its other owner.
             if all(model.machines[name].ip != machine.ip for name in model.displaced):

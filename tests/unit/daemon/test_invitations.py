@@ -277,7 +277,7 @@ async def test_a_node_that_lost_its_cluster_can_accept_and_forgets_old_members_u
         assert accepted["Members"] == 2 and lost.keys == one.keys
         await trio.sleep(5)
         assert lost.sees() == {**alive(1, 2), **({"n3": "failed"} if same else {})}
-        assert one.sees() == alive(1, 2)
+        assert one.sees() == lost.sees()
 
 
 @in_virtual_time

@@ -17,6 +17,7 @@ class Member:
     status: str = "alive"
     since: float | None = 0.0
     incarnation: int | None = 1
+    is_secondhand: bool = False
 
 
 def files(names: str, story: str, runs: bool = True) -> list[str]:

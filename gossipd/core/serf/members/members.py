@@ -94,7 +94,8 @@ class Members(Component):
         self._record_in_snapshot(change)
         if self.roster.leaving and not self.roster.anyone_else_alive():
             self.local_node.skip_leave_broadcast(now)
-        self.coalescer.add(change, now, out)
+        if not change.member.is_secondhand:
+            self.coalescer.add(change, now, out)
         self._on_change(change, now, out)
 
     def _record_in_snapshot(self, change: Change) -> None:
@@ -104,7 +105,7 @@ class Members(Component):
         if change.kind == MEMBER_REAP and change.status is Status.LEFT:
             expected_back = False  # Otherwise each start would begin another search.
         is_dated = any(member.name in view for view in (departures.failed, departures.left, departures.missing))
-        time = DepartureTime(member.since, member.incarnation) if is_dated else None
+        time = DepartureTime(member.since, member.incarnation, member.is_secondhand) if is_dated else None
         if change.kind == MEMBER_UPDATE and member.status is Status.ALIVE and member.name != self._local_name:
             self._snapshot.record_peer_update(member.name, member.address, member.meta)
         else:

@@ -26,6 +26,7 @@ NAGIOS_TIMEOUT_S = 5.0  # The default of --timeout with --nagios, because NRPE g
 NAGIOS_TEST_EXTRA_S = 3.0  # This is added to that default for the tests, which may take 6 s with the wan profile.
 SHELL_ROWS = 2  # The rows of a terminal that are left for the command line and the next prompt.
 NO_RESPONSE = "gossipd to respond"  # This completes "waiting for" as long as there is no report.
+OLD_TROUBLES = "this node has joined; not waiting for the members that were gone before it met them"
 UNTESTED = "the tests of the other members did not finish in time; allow more with --timeout"
 
 
@@ -61,6 +62,10 @@ class _Wait:
         self.connect = partial(connect, arguments)
         self._goal = NO_RESPONSE
 
+    def decisive(self, report: Report) -> Report:
+        """Return the part of a report that decides the exit status. A new machine is not to blame for old failures."""
+        return report.without_secondhand() if self.wait_s and self.members_min else report
+
     def run(self, timeout_s: float, is_acceptable: Callable[[Report], bool], test_extra_s: float = 0.0) -> Report:
         """Return the final report. Raises HealthUnknown."""
 
@@ -70,7 +75,7 @@ class _Wait:
             elif is_acceptable(report):
                 self._goal = "the tests of the other members"
             else:
-                self._goal = " and for ".join(self._goals(report))
+                self._goal = " and for ".join(self._goals(self.decisive(report)))
 
         with Progress(lambda: f"waiting for {self._goal}"):
             return wait_for_health(
@@ -103,7 +108,7 @@ def _report_to_user(arguments: Arguments, wait: _Wait) -> int:
     """Print the status as text or JSON, and return the exit status. Raises ClientError or CommandFailed."""
     timeout_s = arguments.seconds("timeout", TIMEOUT_S)
     try:
-        report = wait.run(timeout_s, lambda report: not report.has_trouble)
+        report = wait.run(timeout_s, lambda report: not wait.decisive(report).has_trouble)
     except HealthUnknown as unknown:
         if unknown.last_report is not None and unknown.last_report.has_trouble:
             _print_status(unknown.last_report, arguments)
@@ -114,10 +119,13 @@ def _report_to_user(arguments: Arguments, wait: _Wait) -> int:
         raise unknown.error from None
     if report.is_well or report.has_trouble:
         _print_status(with_members(report, wait.connect, timeout_s), arguments)
-    if report.is_well:
+    decisive = wait.decisive(report)
+    if decisive.is_well:
+        if report.has_trouble:
+            warn(OLD_TROUBLES)
         return Exit.OK
     wait.warn_of_timeout()
-    if not report.has_trouble:
+    if not decisive.has_trouble:
         raise CommandFailed(Exit.TIMEOUT, UNTESTED)
     return Exit.PARTIAL
 
@@ -137,14 +145,14 @@ def _report_to_nagios(arguments: Arguments, wait: _Wait, thresholds: Thresholds)
     try:
         report = wait.run(
             arguments.seconds("timeout", NAGIOS_TIMEOUT_S),
-            lambda report: nagios.level_of(report, thresholds) is Level.OK,
+            lambda report: nagios.level_of(wait.decisive(report), thresholds) is Level.OK,
             test_extra_s=0.0 if arguments.text("timeout") else NAGIOS_TEST_EXTRA_S,
         )
     except HealthUnknown as unknown:
         failure = _local_failure(unknown, arguments)
         level = Level.CRITICAL if failure or unknown.is_daemon_absent else Level.UNKNOWN
         return nagios.write_line(level, printable(str(failure or unknown)))
-    level = nagios.level_of(report, thresholds)
+    level = nagios.level_of(wait.decisive(report), thresholds)
     if level is Level.OK and not report.is_tested:
         return nagios.write_line(Level.UNKNOWN, UNTESTED)
     return nagios.write_line(level, nagios.describe(report, time()), nagios.performance_data(report, thresholds))

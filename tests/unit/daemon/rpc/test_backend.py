@@ -10,6 +10,7 @@ from types import SimpleNamespace as Fake
 from gossipd import __version__
 from gossipd.config.handlers import parse_handler_spec
 from gossipd.config.schema import Config
+from gossipd.core.serf.members.departures import Departures
 from gossipd.daemon.rpc.backend import LEFT_RECENTLY_S, Backend
 from gossipd.model.troubles import Trouble, TroubleCause
 from tests.support.subsystems import FakeReadiness
@@ -25,7 +26,7 @@ def a_quiet_backend() -> Backend:
     node.address = ("10.0.0.5", 7946)
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
     node.stats, node.member_count, node.failed = lambda: {"members": "3"}, lambda: 3, lambda: ["bea"]
-    node.departures = Fake(left={})
+    node.departures = Departures()
     engine = Fake(node=node, tags={"role": "web"}, port=Fake(counters={"c": 1}), counters={"a": 2})
     engine.clock, engine.wall = lambda: 7.5, lambda moment: moment + 1000
     parts = {
@@ -74,7 +75,7 @@ def test_the_health_reply_dates_its_troubles_by_the_wall_clock():
     backend.health.troubles = lambda: [Trouble(TroubleCause.DOWN, ("bea",), 2.0, "silent")]
     body = backend.health_body()
     (trouble,) = body.pop("Troubles")
-    assert body.pop("Silences") == []
+    assert body.pop("Silences") == body.pop("Secondhand") == []
     assert body == {"Cluster": "prod", "Node": "ann", "Members": 3, "Failed": ["bea"], "Left": {}, "CanCheck": True}
     assert (trouble["Cause"], trouble["Since"], trouble["Reason"]) == ("down", 1002.0, "silent")
 
@@ -83,7 +84,7 @@ def test_the_health_reply_mentions_only_members_that_left_recently():
     backend = a_quiet_backend()
     backend.health.troubles = list
     left = {"old": Fake(name="old", since=7.5 - LEFT_RECENTLY_S), "new": Fake(name="new", since=8.0 - LEFT_RECENTLY_S)}
-    backend.engine.node.departures.left = left
+    backend.engine.node.departures.left.update(left)
     assert backend.health_body()["Left"] == {"new": 1008.0 - LEFT_RECENTLY_S}
 
 

@@ -17,6 +17,7 @@ from gossipd.core.serf.members.reaping import STATUS_TIME_BYTES
 from gossipd.core.serf.members.roster import LEAVING_MAX_S
 from gossipd.core.serf.messages import (
     MEMBERS_MAX,
+    DepartureRecord,
     JoinIntent,
     LeaveIntent,
     PushPullState,
@@ -495,7 +496,7 @@ def test_unexpected_messages_are_rejected_and_an_empty_one_is_ignored():
 def test_a_member_takes_little_memory_here():
     member = SerfBench().memberlist.local
     gc.collect()
-    assert sys.getsizeof(member) <= 216 and not hasattr(member, "__dict__")
+    assert sys.getsizeof(member) <= 224 and not hasattr(member, "__dict__")
 
 
 # what is delivered of a member
@@ -609,8 +610,10 @@ def test_our_state_goes_out_without_empty_slots():
     bench.member_joins("a")
     bench.member_goes_down("a")
     bench.receive_message(leave(3, "a"))
-    assert bench.serf.local_state(True, 0.0) == encode_push_pull(
-        PushPullState(4, {"me": 0, "a": 2}, ["a"], 1, 1, failed=[], stops={"a": Stop(3)})
+    a = bench.member("a")
+    record = DepartureRecord("a", a.addr, a.port, a.meta, a.incarnation, 2500, "")
+    assert bench.serf.local_state(True, a.since + 2.5) == encode_push_pull(
+        PushPullState(4, {"me": 0, "a": 2}, ["a"], 1, 1, failed=[], stops={"a": Stop(3)}, departures=[record])
     )
 
 

@@ -1,0 +1,136 @@
+"""Exchanges records of departed members in push/pulls, so that a node lists those that it has never met.
+
+Serf's state has only the name, status and status time of such a member. A record adds its address, its tags, the cause
+of its failure and the age of its departure. A member that is known only from a record is *secondhand*. It is listed and
+reported like any other, but causes no event and gets no traffic.
+
+A record must not bring back a member that the cluster has removed. Ages and prunes prevent that for a few days. A node
+that has been off for longer, however, takes all members that it misses for recent failures. Therefore each node also
+keeps one Lamport time, the *horizon*, which lies above the status times of all members that it has dropped, and ignores
+records below it. A node adopts a peer's horizon once it knows all members that the peer knows.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gossipd.core.addresses import plain_ip
+from gossipd.core.effects import Effect
+from gossipd.core.serf.members.departures import UNREPORTED, Departure, Stage
+from gossipd.core.serf.members.reaping import is_due
+from gossipd.core.serf.members.roster import FAILED, LEFT, Roster
+from gossipd.core.serf.messages import DEPARTURES_MAX, DepartureRecord, PushPullState
+from gossipd.core.serf.shared import Component, SharedState
+from gossipd.core.serf.tags import service_names
+from gossipd.core.swim.causes import CAUSE_TEXT, Cause, classify
+from gossipd.core.swim.table import Member, address_of
+from gossipd.model.stops import NO_STOP
+
+SAMPLE_MAX = 64
+"""A push/pull other than a join has random samples of this many failed members and this many that have left."""
+
+LISTED_MAX = 4096
+"""Records of further failures are ignored while this many members are listed as failed. The same holds for leaves."""
+
+
+class DepartureRecords(Component):
+    """Selects the records for a push/pull, and applies those of a peer."""
+
+    def __init__(self, shared: SharedState, roster: Roster) -> None:
+        super().__init__(shared)
+        self._roster = roster
+        self._departures = roster.departures
+
+    def select(self, join: bool, now: float) -> list[DepartureRecord]:
+        """Return the records to send. If they do not all fit a join, it gets the failures and the latest leaves."""
+        groups = [list(self._departures.left), list(self._departures.failed)]
+        if not join:
+            groups = [self._rng.sample(names, SAMPLE_MAX) if len(names) > SAMPLE_MAX else names for names in groups]
+        return [_record_of(self._table[name], now) for name in (groups[0] + groups[1])[-DEPARTURES_MAX:]]
+
+    def horizon(self) -> int:
+        """Return the horizon to send. It is 0 while members of the snapshot are still missing from the list."""
+        return 0 if any(map(self._departures.at, UNREPORTED)) else self._snapshot.horizon
+
+    def news(self, state: PushPullState, now: float) -> list[tuple[Departure, Cause]]:
+        """Return the departures in a peer's state that this node should add or replace, oldest first."""
+        left = set(state.left)
+        entries = [(_entry_of(one, state, one.name in left, now), classify(one.why)) for one in state.departures]
+        news = [(entry, cause) for entry, cause in entries if self._is_news(entry)]
+        due = {entry.name: service_names(entry.meta) for entry, _ in news if is_due(entry, self._config, now)}
+        if any(due.values()):  # The last member with a service is not reaped after a leave.
+            provided = {service for member in self._table.values() for service in service_names(member.meta)}
+            due = {
+                name: services for name, services in due.items() if name not in left or provided.issuperset(services)
+            }
+        return sorted((pair for pair in news if pair[0].name not in due), key=lambda pair: pair[0].since)
+
+    def _is_news(self, entry: Departure) -> bool:
+        """Return True unless this node knows the member firsthand, has later news of it, or has dropped it."""
+        name = entry.name
+        roster = self._roster
+        if not self._clocks.member.accepts_direct(max(entry.ltime, entry.last_stop.ltime)):
+            return False
+        intent = roster.intents.get(name)
+        if entry.status is LEFT and intent and not intent.is_leave and intent.supersedes(entry.ltime):
+            return False
+        if member := self._table.get(name):
+            return member.is_secondhand and _is_later(entry, member)
+        known = self._departures.get(name)
+        if known and (known.stage in UNREPORTED or (known.stage is Stage.MISSING and not _is_later(entry, known))):
+            return False
+        # Serf's agents keep raising the time of a leave, so it may overtake that of the prune.
+        if (prune := roster.pruned.get(name)) and (entry.ltime <= prune.ltime or entry.since <= prune.received):
+            return False
+        return entry.ltime >= self._snapshot.horizon and self._config.accepts_name(name) and self._has_room(entry)
+
+    def _has_room(self, entry: Departure) -> bool:
+        return len(self._departures.left if entry.status is LEFT else self._departures.failed) < LISTED_MAX
+
+    def add(self, news: list[tuple[Departure, Cause]], now: float, out: list[Effect]) -> None:
+        """List the result of `news`."""
+        for entry, cause in news:
+            if self._has_room(entry):
+                self._roster.add_secondhand(entry, cause, now, out)
+
+    def adopt_times(self, state: PushPullState, now: float) -> None:
+        """Take over a peer's horizon, and the times of the leaves of which this node has learned late."""
+        for record in state.departures:
+            member = self._table.get(record.name)
+            if member and member.status is LEFT and state.stops.get(record.name) == member.last_stop:
+                self._roster.backdate_leave(member, now - record.age_ms / 1000)
+        is_higher = self._snapshot.horizon < state.horizon <= self._clocks.member.time
+        if is_higher and all(name in self._table or name in self._departures for name in state.status_ltimes):
+            self._snapshot.raise_horizon(state.horizon)
+
+
+def _record_of(member: Member, now: float) -> DepartureRecord:
+    why = CAUSE_TEXT.get(member.cause, "") if member.cause and member.cause is not Cause.MISSED_DEPARTURE else ""
+    age_ms = max(0, int(1000 * (now - member.since)))
+    return DepartureRecord(
+        member.name, plain_ip(member.addr), member.port, member.meta, member.incarnation, age_ms, why
+    )
+
+
+def _entry_of(record: DepartureRecord, state: PushPullState, has_left: bool, now: float) -> Departure:
+    entry = Departure(
+        record.name,
+        Stage.WAS_FAILED,
+        address_of(record.addr, record.port),
+        record.meta,
+        now - record.age_ms / 1000,
+        incarnation=record.incarnation,
+        ltime=state.status_ltimes.get(record.name, 0),
+        is_secondhand=True,
+    )
+    if not has_left:
+        return entry
+    # A push/pull lists a leave with one less than its time.
+    return replace(entry, stage=Stage.WAS_LEFT, ltime=entry.ltime + 1, last_stop=state.stops.get(entry.name, NO_STOP))
+
+
+def _is_later(entry: Departure, known: Member | Departure) -> bool:
+    """Return True if `entry` is a later departure of the same member. With equal times, a failure wins."""
+    if entry.status is LEFT and known.status is LEFT:
+        return entry.last_stop > known.last_stop
+    return (entry.ltime, entry.status is FAILED) > (known.ltime, known.status is FAILED)

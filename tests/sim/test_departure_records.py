@@ -1,0 +1,123 @@
+"""What members learn of departures from each other, and the confirmation of a leave."""
+
+import pytest
+
+from gossipd.core.serf.leave_confirmation import CONFIRMATION_MAX_S
+from gossipd.core.serf.members.departure_records import LISTED_MAX, SAMPLE_MAX
+from gossipd.core.serf.messages import (
+    DEPARTURE_AGE_MS_MAX,
+    DEPARTURES_MAX,
+    DepartureRecord,
+    PushPullState,
+    decode_push_pull,
+    encode_push_pull,
+)
+from gossipd.core.swim.memberlist import Memberlist
+from gossipd.errors import WireError
+from tests.sim.checkers import status_at
+from tests.sim.histories.fleet import Fleet
+from tests.sim.world import RUNNING, World
+from tests.support.serf import SerfBench
+
+
+def play(text, **settings):
+    world = World(1, coordinates=False, **settings)
+    fleet = Fleet(world)
+    for step in text.split(";"):
+        fleet.apply(step)
+    return world
+
+
+def views(world, name):
+    return {host.name: status for host in world.running() if (status := str(status_at(host, name)))}
+
+
+def test_a_new_member_has_the_address_tags_cause_and_time_of_a_failure_and_an_event_only_for_the_return():
+    history = "new a b c; wait 5; tag c; wait 3; kill c; wait 40; new d; wait 1"
+    world = play(history)
+    seen, told = (world.hosts[name].core.member("c") for name in "ad")
+    assert (told.status, told.address, told.meta, told.cause) == ("failed", seen.address, seen.meta, seen.cause)
+    assert told.since == pytest.approx(seen.since, abs=0.5) and told.is_secondhand and not seen.is_secondhand
+    assert world.hosts["d"].core.expected_count() == 0
+    host = play(f"{history}; restart d; wait 15; start c; wait 9; kill c; wait 9").hosts["d"]
+    assert [kind for _, kind, name in host.events if name == "c"] == ["member-join", "member-failed"]
+
+
+@pytest.mark.parametrize("removal", ["leave e; skip 25", "kill e; wait 9; forget a e; skip 100"])
+def test_a_machine_that_was_off_for_long_spreads_no_member_that_the_others_have_dropped(removal):
+    world = play(f"new a b e; wait 5; stop b; wait 5; {removal}; wait 20; restart a; new d; wait 40; start b; wait 90")
+    assert views(world, "e") == {"b": "failed"}
+
+
+def test_an_old_member_that_fails_as_a_new_one_joins_is_listed_although_younger_ones_were_reaped():
+    world = play("new a b c; wait 5; new e; wait 5; leave e; skip 25; wait 20; cut c; wait 4; new d; wait 70")
+    assert views(world, "c") == dict.fromkeys("abd", "failed") and not views(world, "e")
+
+
+def test_the_last_member_with_a_service_is_passed_on_after_others_are_reaped():
+    world = play("new a b c; wait 5; stop c; wait 5; stop b; skip 25; wait 20; new d; wait 20")
+    assert views(world, "c") == dict.fromkeys("ad", "left") and not views(world, "b")
+
+
+def test_a_failure_that_no_member_has_seen_is_passed_on():
+    world = play("new a b c; wait 5; cut a b c; wait 5; start a b; wait 15; new d; wait 1")
+    assert views(world, "c") == dict.fromkeys("abd", "failed")
+
+
+def failures(names, **fields):
+    records = [DepartureRecord(name, bytes([10, 0, 0, 9]), 7946, b"", 1, 0, "")._replace(**fields) for name in names]
+    return encode_push_pull(PushPullState(2, dict.fromkeys(names, 1), [], 1, 1, failed=names, departures=records))
+
+
+def merged(*states, dialled_by=None, **settings):
+    bench = SerfBench(**settings)
+    for state in states:
+        bench.serf.merge_remote_state(state, True, bench.now, bench.out, dialled_by)
+    return bench.serf
+
+
+def test_the_list_and_the_push_pulls_are_bounded():
+    serf = merged(*(failures([f"{batch}-{number}" for number in range(1000)]) for batch in range(5)))
+    assert len(serf.departures.failed) == LISTED_MAX
+    sent = [decode_push_pull(serf.local_state(join, 0.0)).departures for join in (True, False, False)]
+    assert list(map(len, sent)) == [DEPARTURES_MAX, SAMPLE_MAX, SAMPLE_MAX] and sent[1] != sent[2]
+    with pytest.raises(WireError):
+        merged(failures(["a"] * (DEPARTURES_MAX + 1)))
+    assert decode_push_pull(failures(["a"], age_ms=2**63)).departures[0].age_ms == DEPARTURE_AGE_MS_MAX
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"addr": b"123"},
+        {"port": 0},
+        {"meta": bytes(513)},
+        {"name": ""},
+        {"name": "me"},
+        {"name": "a b"},
+        {"age_ms": 10**8},
+    ],
+)
+def test_an_invalid_or_expired_record_is_ignored(fields):
+    serf = merged(failures(["a"], **fields), failures(["ipv6"], addr=bytes(15) + b"\1"), validate_names=True)
+    assert list(serf.departures.failed) == ["ipv6"]
+
+
+def test_a_host_without_a_member_adds_no_departures():
+    assert not merged(failures(["a"]), dialled_by=("192.0.2.1", 40000)).departures.failed
+
+
+def test_a_member_confirms_a_leave_of_which_all_gossip_is_lost(monkeypatch):
+    monkeypatch.setattr(Memberlist, "send_user_to_many", lambda *_: None)
+    world = play("new a b; wait 5; split b; reboot b; wait 2; heal; wait 4")
+    assert world.hosts["a"].core.member("b").stop == "reboot"
+
+
+@pytest.mark.parametrize(
+    ("fault", "timeout_s", "duration_s"), [("heal", 10, 1.9), ("split b", 10, CONFIRMATION_MAX_S), ("split b", 5, 2.5)]
+)
+def test_a_leave_waits_for_its_confirmation_only_within_its_time_limit(fault, timeout_s, duration_s):
+    world = play(f"new a b; wait 5; {fault}; stop b", leave_timeout_s=timeout_s)
+    host = world.hosts["b"]
+    assert world.wait_for(lambda: host.state is not RUNNING, 10) == pytest.approx(duration_s, abs=0.2)
+    assert any("confirmed" in text for _, _, text in host.notices) == (fault != "heal")
