@@ -28,6 +28,7 @@ from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.rpc.listeners import RpcListener
 from gossipd.daemon.rpc.server import run_rpc
 from tests.fuzz.daemon import HANDSHAKE, PEERS, STARTED_S, Daemon, request
+from tests.support.fakenode import saved
 from tests.support.subsystems import FakeReadiness
 
 STEPS = 6
@@ -108,7 +109,7 @@ class DaemonRun:
                     engine,
                     FakeLauncher(self._rng),
                     FakeReadiness(),
-                    trio.lowlevel.checkpoint,
+                    saved,
                     AlertSources(list, ""),
                 )
                 dispatcher.start(self._handlers())

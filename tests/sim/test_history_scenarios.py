@@ -11,12 +11,14 @@ import pytest
 from gossipd.core.node import Node
 from gossipd.core.serf import messages, queues, snapshot_format, state_sync
 from gossipd.core.serf.event_history import EventHistory
+from gossipd.core.serf.handler_runs import HandlerRuns
 from gossipd.core.serf.members.departure_records import DepartureRecords
 from gossipd.core.serf.members.departures import Departures
 from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.serf.snapshot_format import SnapshotParser
+from gossipd.core.serf.user_events import UserEvents
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.model.services import catalog
@@ -193,6 +195,26 @@ FAULTS = {
         [(Roster, "backdate_leave", nothing)],
         "1 times",
     ),
+    "a full disk runs an event at every start": (
+        "new a b; wait 5; disk b full; event a; wait 3; restart b; wait 5; reboot b; start b; wait 5",
+        [(HandlerRuns, "may_start", lambda *_: True)],
+        "2 runs once",
+    ),
+    "an event runs again after a boot has repaired the disk": (
+        "new a b; wait 5; disk b read-only; event a; wait 3; cut b; wait 30; start b; wait 5; restart b",
+        [(HandlerRuns, "send_mark", nothing)],
+        "2 runs once",
+    ),
+    "a restart loses an event that waits for its handler": (
+        "new a b; wait 5; slow b; event a; event a; event a; wait 3; restart b; wait 3; kill a b; start a b",
+        [(snapshot_format, "_run_lines", lambda runs: [])],
+        "2 delivered",
+    ),
+    "a clock that was behind loses the missed events": (
+        "new a b; wait 5; stop b; wait 5; event a; wait 70; start_behind b; wait 5; restart b; wait 5",
+        [(UserEvents, "note_wall_offset", nothing)],
+        "2 delivered",
+    ),
     "a crashed member stays in DNS and files": (
         "new a b d; wait 5; kill d",
         [(catalog, "serving_members", lambda members, *_: (members, {}))],
@@ -290,6 +312,14 @@ RACES = {
         9200513,
     ),
     "gossip about a drain misses a member": ("new a b c d e f g h; wait 3; skip 100; wait 5; drain d", 9204138),
+    "a restart turns the failure at a reused address into a leave": (
+        "new a b c; wait 5; kill c; wait 5; kill b; replace c d; restart a",
+        444818401,
+    ),
+    "a second restart loses a member whose address was reused": (
+        "new a b c d; split a b; wait 12; poweroff a b c; replace b e; heal; start a; wait 5; stop a; start a",
+        898952449,
+    ),
     "the only peer moves during a stop": ("new a; new b; wait 5; reboot b; move a", 653066540),
     "gossip about a stop misses the only reachable peer": (
         "new a b c d e f g h i j k l; wait 5; split d i; wait 1; reboot d; wait 8",

@@ -1,4 +1,4 @@
-"""Decides which user events this node has run already, and which are older than its membership.
+"""Decides which user events this node has received already, and which are older than its membership.
 
 A Lamport time cannot decide that alone: a member that was stopped or cut off gives new events times that others have
 long passed. So the latest events are remembered one by one, also across restarts, and gossipd sends each event's age
@@ -15,6 +15,7 @@ from math import inf
 from typing import NamedTuple
 
 from gossipd.base.text import to_bytes
+from gossipd.core.events import UserEvent
 from gossipd.core.serf.messages import UserEventMessage
 
 SEEN_MAX = 1024
@@ -30,7 +31,7 @@ EventId = tuple[int, bytes]
 """An event's Lamport time, and a digest of its name and payload."""
 
 
-def event_id(event: UserEventMessage) -> EventId:
+def event_id(event: UserEventMessage | UserEvent) -> EventId:
     name = to_bytes(event.name)
     return event.ltime, blake2b(b"%d %b%b" % (len(name), name, event.payload or b""), digest_size=8).digest()
 
@@ -40,6 +41,14 @@ class UnsentEvent(NamedTuple):
 
     event: UserEventMessage
     sent_at: float  # When the client sent it.
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class HandlerRun:
+    """The run of one handler for a user event. See handler_runs.py."""
+
+    event: UserEvent
+    handler: str
 
 
 @dataclass(slots=True)
@@ -53,6 +62,10 @@ class EventHistory:
     dropped_ltime: int = 0  # Events below this Lamport time may have been dropped from `seen`.
     seen: dict[EventId, bool] = field(default_factory=dict)  # False if this process has skipped the event as old.
     unsent: list[UnsentEvent] = field(default_factory=list)
+    # These skipped events may only seem old because the wall clock is behind. The next process judges them anew.
+    undecided: set[EventId] = field(default_factory=set)
+    runs: dict[HandlerRun, bool] = field(default_factory=dict)  # True if the script has started.
+    mark: int = 0  # See handler_runs.py.
 
     def is_old(self, ltime: int, sent_at: float | None) -> bool:
         """Return True if an event precedes this node's membership. `sent_at` is None if its age is unknown."""
@@ -73,9 +86,11 @@ class EventHistory:
 
     def remember(self, id: EventId, *, has_run: bool) -> None:
         self.seen[id] = has_run
+        self.undecided.discard(id)
         if len(self.seen) > SEEN_MAX:
             oldest = next(iter(self.seen))
             del self.seen[oldest]
+            self.undecided.discard(oldest)
             self.dropped_ltime = max(self.dropped_ltime, oldest[0] + 1)
 
     def add_unsent(self, unsent: UnsentEvent) -> None:
@@ -94,5 +109,11 @@ class EventHistory:
                 return True
         return False
 
+    def has_payloads(self) -> bool:
+        """Return True if the snapshot has the content of an event, which may be secret."""
+        return bool(self.unsent) or any(run.event.payload and not has_started for run, has_started in self.runs.items())
+
     def copy(self) -> EventHistory:
-        return replace(self, seen=dict(self.seen), unsent=list(self.unsent))
+        return replace(
+            self, seen=dict(self.seen), unsent=list(self.unsent), undecided=set(self.undecided), runs=dict(self.runs)
+        )

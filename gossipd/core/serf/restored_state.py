@@ -50,6 +50,7 @@ class RestoredState:
     silences: dict[str, Silence] = field(default_factory=dict)  # By ID.
     stops: dict[str, Stop] = field(default_factory=dict)
     horizon: int = 0  # See members/departure_records.py.
+    wall_offset_s: float = field(default=0.0, compare=False)  # With this, the parser has converted the Unix times.
 
     def with_plausible_clocks(self) -> RestoredState:
         """Return a shallow copy in which each clock that no cluster can have reached is reset to 0."""

@@ -31,8 +31,10 @@ gossipd adds these lines, which Serf skips as comments:
     # invited                   The cluster's name came with an invitation, and is not in the settings.
     # events: TIME N TIME N     The first four fields of `EventHistory`. A later `event-clock` line, which Serf has
                                 appended, makes the history void.
-    # event: N HEX              The Lamport time and the digest of a user event that has run or was skipped.
+    # event: N HEX              The Lamport time and the digest of a user event that was delivered or skipped.
     # unsent: TIME HEX          An encoded user event that waits for this node to find its cluster.
+    # run: STATE HEX HEX        The digest of a handler that is "waiting" or has "started", and its encoded user event.
+    # mark: N                   The latest mark of this node for which the file accounts (see handler_runs.py).
     # silence: TIME HEX         The start of a silence in Unix seconds, and its encoded record.
 
 The core has only monotonic times, so the parser and the serializer take `wall_offset_s`, which is the Unix time minus
@@ -46,7 +48,9 @@ from contextlib import suppress
 from dataclasses import replace
 
 from gossipd.base.text import to_bytes, to_text
-from gossipd.core.serf.event_history import EventHistory, UnsentEvent
+from gossipd.core.events import UserEvent
+from gossipd.core.serf.event_history import EventHistory, HandlerRun, UnsentEvent
+from gossipd.core.serf.lamport import LTIME_LIMIT
 from gossipd.core.serf.members.departures import PRUNED_MAX, Prune
 from gossipd.core.serf.messages import UserEventMessage, decode, encode_user_event
 from gossipd.core.serf.restored_state import DepartureTime, RestoredState
@@ -59,6 +63,7 @@ LTIME_BITS = 64  # Larger Lamport times are invalid.
 LTIME_DIGITS_MAX = 20  # The length of the largest valid time.
 LINE_BYTES_MAX = 65536  # Longer lines are ignored. Valid lines are far shorter.
 MEMBERS_MAX = 65536  # The default limit for the number of members that are restored.
+RUNS_BYTES_MAX = 512 << 10  # Later runs of handlers are left out, because each start of a script rewrites the file.
 QUOTED_BYTES_MAX = 100  # How much of an invalid line a warning shows.
 
 # The keywords at the start of the lines
@@ -85,6 +90,8 @@ _PRUNED = b"# pruned: "
 _EVENTS = b"# events: "
 _EVENT = b"# event: "
 _UNSENT = b"# unsent: "
+_RUN = b"# run: "
+_MARK = b"# mark: "
 _SILENCE = b"# silence: "
 _LOST_DATA = bytes(8)  # A power cut leaves NULs, which may begin in the middle of a line.
 _SKIPPED = (b"coordinate: ", b"#")  # Other lines that start like this are ignored without a warning.
@@ -99,6 +106,8 @@ _PRUNED_LINE = re.compile(_PRUNED + b"((?:[0-9a-f]{2}){1,%d}) %b %b" % (NAME_MAX
 _EVENTS_LINE = re.compile(_EVENTS + b" ".join((_LIMIT, _LTIME, _LIMIT, _LTIME)))
 _EVENT_LINE = re.compile(_EVENT + _LTIME + rb" ([0-9a-f]{16})")
 _SILENCE_LINE = re.compile(_SILENCE + _TIME + rb" ((?:[0-9a-f]{2})+)")
+_RUN_LINE = re.compile(_RUN + rb"(waiting|started) ([0-9a-f]{16}) ([0-9a-f]+)")
+_MARK_LINE = re.compile(_MARK + _LTIME)
 _UNSENT_LINE = re.compile(_UNSENT + _TIME + rb" ([0-9a-f]+)")
 
 
@@ -115,11 +124,12 @@ class SnapshotParser:
         self._wall_offset_s = wall_offset_s
         self._rejoin_after_leave = rejoin_after_leave
         self._members_max = members_max
-        self._restored = RestoredState()
+        self._restored = RestoredState(wall_offset_s=wall_offset_s)
         # The hexadecimal metadata by name. It is decoded at the end, for the members that are still listed.
         self._tags: dict[str, bytes] = {}
         self._stopped: dict[str, bytes] = {}
         self._has_clock = False
+        self._runs_bytes = 0
         self._partial_line = b""
         self._skipping_line = False  # True while the rest of an overlong line is discarded.
         self._skipped_members = 0  # The number of lines that were ignored because of `members_max`.
@@ -177,7 +187,7 @@ class SnapshotParser:
         elif line.startswith(_EVENT_CLOCK):
             restored.event_clock = self._parse_clock(line, _EVENT_CLOCK, restored.event_clock)
             restored.events = None
-        elif line.startswith((_EVENTS, _EVENT, _UNSENT)):
+        elif line.startswith((_EVENTS, _EVENT, _UNSENT, _RUN, _MARK)):
             self._parse_event_history(line)
         elif line.startswith(_QUERY_CLOCK):
             restored.query_clock = self._parse_clock(line, _QUERY_CLOCK, restored.query_clock)
@@ -263,6 +273,13 @@ class SnapshotParser:
             restored.events.remember((int(fields[1]), bytes.fromhex(fields[2].decode())), has_run=True)
         elif (fields := _UNSENT_LINE.fullmatch(line)) and (event := _decode_event(fields[2], restored.event_clock)):
             restored.events.add_unsent(UnsentEvent(event, float(fields[1]) - offset_s))
+        elif (fields := _RUN_LINE.fullmatch(line)) and (event := _decode_event(fields[3], LTIME_LIMIT)):
+            self._runs_bytes += len(line)
+            if self._runs_bytes <= RUNS_BYTES_MAX:
+                replay = UserEvent(event.name, event.payload, event.ltime, event.coalesce, is_replay=True)
+                restored.events.runs[HandlerRun(replay, fields[2].decode())] = fields[1] == b"started"
+        elif fields := _MARK_LINE.fullmatch(line):
+            restored.events.mark = int(fields[1])
         else:
             restored.warn("invalid snapshot line about a user event")
             restored.events = None
@@ -360,9 +377,27 @@ def _event_lines(events: EventHistory | None, wall_offset_s: float) -> list[byte
         return []
     limits = events.created_at + wall_offset_s, events.joined_ltime, events.joined_at + wall_offset_s
     lines = [_EVENTS + b"%.3f %d %.3f %d" % (*limits, events.dropped_ltime)]
-    lines += [_EVENT + f"{ltime} {digest.hex()}".encode() for ltime, digest in events.seen]
+    decided = (id for id in events.seen if id not in events.undecided)
+    lines += [_EVENT + f"{ltime} {digest.hex()}".encode() for ltime, digest in decided]
     for event, sent_at in events.unsent:
         lines.append(_UNSENT + f"{sent_at + wall_offset_s:.3f} {encode_user_event(event).hex()}".encode())
+    if events.mark:
+        lines.append(_MARK + b"%d" % events.mark)
+    return lines + _run_lines(events.runs)
+
+
+def _run_lines(runs: dict[HandlerRun, bool]) -> list[bytes]:
+    lines = []
+    room = RUNS_BYTES_MAX
+    for run, has_started in runs.items():
+        event = run.event
+        message = UserEventMessage(event.ltime, event.name, None if has_started else event.payload, event.coalesce)
+        state = "started" if has_started else "waiting"
+        line = _RUN + f"{state} {run.handler} {encode_user_event(message).hex()}".encode()
+        room -= len(line)
+        if room < 0:
+            break
+        lines.append(line)
     return lines
 
 

@@ -6,6 +6,7 @@ import math
 
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.effects import INFO, Effect, Notice
+from gossipd.core.serf.handler_runs import HandlerRuns
 from gossipd.core.serf.members.departure_records import DepartureRecords
 from gossipd.core.serf.members.departures import Prune, Stage
 from gossipd.core.serf.members.members import Members
@@ -24,11 +25,14 @@ CATCH_UP_PAUSE_S = 10.0
 class StateSync(Component):
     """Encodes this node's Serf state for a push/pull, and merges a peer's."""
 
-    def __init__(self, shared: SharedState, members: Members, events: UserEvents, silences: Silences) -> None:
+    def __init__(
+        self, shared: SharedState, members: Members, events: UserEvents, runs: HandlerRuns, silences: Silences
+    ) -> None:
         super().__init__(shared)
         self._roster = members.roster
         self._local_node = members.local_node
         self._events = events
+        self._runs = runs
         self._missed_prunes = MissedPrunes(shared, members.roster)
         self._records = DepartureRecords(shared, members.roster)
         self._silences = silences
@@ -78,6 +82,7 @@ class StateSync(Component):
                 stops={name: one.last_stop for name, one in roster.departures.left.items() if one.last_stop.ltime},
                 departures=self._records.select(join, now),
                 horizon=self._records.horizon(),
+                marks=self._runs.marks(),
             )
         )
 
@@ -91,6 +96,8 @@ class StateSync(Component):
         self._merge_clocks(state, dialled_by, now, out)
         self._merge_members(state, dialled_by, now, out)
         self._silences.merge_encoded(state.silences, now)
+        for name, mark in state.marks.items():
+            self._runs.merge_mark(name, mark)
         ignore_old = join and self._local_node.joins_without_replay > 0
         if ignore_old and self.has_joined():
             ignore_old = False

@@ -130,12 +130,12 @@ def draw_alert_history(seed):
     names = ordinary[0].split()[1:]
     for step in ordinary:
         kind = step.split()[0]
-        if kind in ("event", "query", "tag"):
+        if kind in ("event", "query", "tag", "disk", "slow", "clock"):
             step = f"service {step.split()[1]}"
         elif kind == "wait" and rng.random() < 0.25:
             step = f"wait {rng.choice((45, 60, 90))}"
         if kind not in ("calm", "week"):
-            steps.append(step)
+            steps.append(step.replace("start_behind", "start"))
         if rng.random() < 0.08:
             steps.append(rng.choice(("mail", "mail *", f"mail {rng.choice(names)}")))
         if rng.random() < 0.005:

@@ -15,12 +15,15 @@ from gossipd.core.addresses import pack_ip
 from gossipd.core.commands import ForgetMany, SendEvent, SetTags, StartQuery
 from gossipd.core.events import MemberEvent, UserEvent
 from gossipd.errors import CommandError
+from tests.sim.histories.handler import Handler
 from tests.sim.histories.model import REBOOT_TIMEOUT_S, SERVICES, Forgetting, Machine, Message, Model
 from tests.sim.histories.process import Process
 from tests.sim.histories.promises import CALM_S, LISTED_S, SAVE_S, SPREAD_S, Promises, service_tag
+from tests.sim.host import WALL_OFFSET
 from tests.sim.world import PORT, RUNNING, World
 
 RESTART_S = 0.4
+SLOW_SCRIPT_S = 20.0
 EPOCH = 1_800_000_000
 CLOCK_ERROR_MAX_S = 1_000_000
 LOOKUP_S = 30.0  # The interval at which the daemon resolves its seeds.
@@ -35,6 +38,7 @@ class Fleet:
         self._world = world
         self._model = Model()
         self._processes: dict[str, Process] = {}
+        self._handlers: dict[str, Handler] = {}
         self._numbers = count(1)
         self._next_tick = SAVE_S
         self._next_lookup = 0.0
@@ -81,17 +85,40 @@ class Fleet:
             self._install(new, self._model.machines[old].ip, [name for name in self._model.machines if name != old])
             self._resolve_seeds(new)
 
-    def start(self, *names: str) -> None:
+    def start(self, *names: str, lag_s: float = 0.0) -> None:
         for machine in self._down(*names):
             self._await_exit(machine.name)
             if machine.status == "left":
                 self._processes[machine.name].save()  # The daemon saves once more when it exits.
+            if machine.has_unsaved_state:
+                self._lose_unsaved_state(machine)
+            if machine.disk_fault == "read-only":
+                machine.disk_fault = ""
             if machine.has_retired:
                 former = machine
                 machine = Machine(former.name, former.ip, self._world.now, former.seeds, former.tags)
+            self._world.hosts[machine.name].settings[WALL_OFFSET] -= lag_s
+            machine.clock_lag_s += lag_s
+            machine.clock_error_s += lag_s
             self.promises.review_start(machine)
             self._boot(machine, self._processes[machine.name].files)
             self._resolve_seeds(machine.name)
+
+    def start_behind(self, name: str) -> None:
+        """Boot with the time of the last shutdown, as a machine without a hardware clock does."""
+        for machine in self._down(name):
+            self.start(name, lag_s=self._world.now - machine.ended_at)
+
+    def _lose_unsaved_state(self, machine: Machine) -> None:
+        """Expect no memory of a machine that starts with an outdated snapshot."""
+        model = self._model
+        machine.has_retired = False
+        machine.unrecorded_until = self._world.now + SPREAD_S
+        machine.met, machine.joined_at = {}, inf
+        machine.seen_alive = dict.fromkeys(machine.seen_alive, machine.created_at)
+        model.unmet.setdefault(machine.name, []).append(machine.witnesses)
+        for witnessed in (*model.machines.values(), *model.forgotten.values()):
+            witnessed.witnesses.discard(machine)
 
     def restart(self, name: str) -> None:
         """Send SIGTERM, and start the daemon again."""
@@ -119,12 +146,14 @@ class Fleet:
     def _boot(self, machine: Machine, files: dict) -> None:
         world, name = self._world, machine.name
         machine.status, machine.found_at, machine.witnesses, machine.stop = "alive", inf, set(), ""
+        machine.started_at = world.now
         self._model.machines[name] = machine
         self._model.forgotten.pop(name, None)
         self._processes.pop(name, None)
         managed = service_tag(machine) | dict(self._handler_tags)
         world.restart(name, snapshot=world.hosts[name].disk, tags=dict(machine.tags), managed_tags=managed)
-        self._processes[name] = Process(world, world.hosts[name], machine.seeds, files)
+        self._processes[name] = Process(world, world.hosts[name], machine, files)
+        self._handlers[name] = Handler(world, machine, self._processes[name], partial(self._on_run, machine))
         world.hosts[name].core.serf.roster.member_listeners.append(partial(self._note_if_alive, machine))
 
     def _note_if_alive(self, observer: Machine, name: str) -> None:
@@ -205,7 +234,12 @@ class Fleet:
             if message.sender is machine and wait_just_ended and not is_saved:
                 message.is_still_saved = message.name.startswith("event")
             # Only an event that still waits for its sender to find the cluster outlives the process.
-            if machine.found_at < inf or not machine.seeds or self._world.hosts[machine.name].exchanges:
+            if (
+                machine.found_at < inf
+                or not machine.seeds
+                or self._world.hosts[machine.name].exchanges
+                or machine.disk_fault
+            ):
                 message.holders.discard(machine)
         for forgetting in self._model.forgotten.values():
             if not is_saved and now <= forgetting.at + 2 * SAVE_S:
@@ -275,6 +309,30 @@ class Fleet:
         announce = self._processes[machine.name].node.serf.local_node.set_service_states
         self._world.run_in_core(self._world.hosts[machine.name], partial(announce, service_tag(machine)))
 
+    def disk(self, name: str, fault: str = "") -> None:
+        """Make a disk "full", or "read-only" until the next start, or repair it."""
+        for machine in self._up(name) + self._down(name):
+            machine.disk_fault = fault
+            if fault:
+                machine.unrecorded_until = max(machine.unrecorded_until, machine.started_at + SPREAD_S)
+
+    def clock(self, name: str, seconds: str | float = 0) -> None:
+        """Correct a machine's wall clock if it has fallen behind, and otherwise step it."""
+        for machine in self._up(name):
+            host, process = self._world.hosts[name], self._processes[name]
+            host.settings[WALL_OFFSET] += machine.clock_lag_s or float(seconds)
+            machine.clock_lag_s = 0.0
+            machine.clock_error_s += abs(float(seconds))
+            self._world.run_in_core(
+                host, partial(process.node.serf.events.note_wall_offset, host.settings[WALL_OFFSET])
+            )
+            process.save()
+
+    def slow(self, name: str) -> None:
+        """Make a machine's handler so slow that events wait for it."""
+        for machine in self._up(name):
+            machine.script_s = SLOW_SCRIPT_S
+
     # Events and queries
 
     def event(self, name: str) -> None:
@@ -288,6 +346,9 @@ class Fleet:
             message = self._model.messages[command.name] = Message(command.name, self._world.now, machine)
             with suppress(CommandError):
                 self._world.command(name, command)
+                if self._processes[name].node.has_unsent_events:
+                    self._processes[name].save()
+                self._handlers[name].advance()
                 message.due = self.promises.audience(machine, must_stay=True)
 
     def _on_event(self, host, event) -> None:
@@ -306,12 +367,20 @@ class Fleet:
                     for message in self._model.messages.values():
                         message.holders.discard(machine)
             return
-        process.save()  # The daemon does that before it starts a handler.
+        if isinstance(event, UserEvent):
+            self._handlers[host.name].add(event)
+            if machine.status == "alive":
+                self._model.messages[event.name].holders.add(machine)
+        else:
+            process.save()  # The daemon does that before it starts a handler.
+            self._on_run(machine, event)
+
+    def _on_run(self, machine: Machine, event) -> None:
         message = self._model.messages[event.name]
         self.promises.check_run(message, machine)
         message.runs[machine] = self._world.now
-        if isinstance(event, UserEvent) and machine.status == "alive":
-            message.holders.add(machine)
+        if machine.disk_fault:
+            message.unrecorded[machine] = self.promises.audience(machine, must_stay=False)
 
     # The network and time
 
@@ -352,6 +421,7 @@ class Fleet:
             self._next_tick = world.now + SAVE_S
             for machine in self._model.running():
                 self._save_if_due(self._processes[machine.name])
+                self._handlers[machine.name].advance()
                 self._tick(machine)
             if world.now >= self._next_lookup:
                 self._next_lookup = world.now + LOOKUP_S
@@ -383,10 +453,13 @@ class Fleet:
         self._world.run_for(3600 * float(hours))
 
     def calm(self) -> None:
-        """End all faults of the network, wait, and check the members, the events, the services and the status."""
+        """End all faults, wait, and check the members, the events, the services and the status."""
         self.heal()
         self._end_pauses()
         self._connect_groups()
+        for machine in self._model.running():
+            machine.disk_fault, machine.script_s = "", 0.0
+            self.clock(machine.name)
         self.wait(CALM_S)
         self.promises.check_after_calm()
 

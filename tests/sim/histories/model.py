@@ -25,6 +25,13 @@ class Machine:
     ended_at: float = -inf
     has_retired: bool = False  # It has left for good.
     moved_at: float = -inf
+    started_at: float = -inf
+    script_s: float = 0.0  # How long its handler takes.
+    disk_fault: str = ""  # Or "full" or "read-only".
+    has_unsaved_state: bool = False  # Its latest write of the snapshot has failed.
+    unrecorded_until: float = -inf  # It cannot tell which of the events up to this time it has run.
+    clock_lag_s: float = 0.0  # How far its wall clock has fallen behind while it was off.
+    clock_error_s: float = 0.0  # The sum of all such lags and of all steps of its wall clock.
     is_paused: bool = False
     found_at: float = inf  # When its current process first listed another member.
     joined_at: float = inf  # When it was first in touch with another member.
@@ -60,6 +67,8 @@ class Message:
     is_still_saved: bool = False  # The sender crashed just after the event's wait had ended.
     may_repeat: set[Machine] = field(default_factory=set)  # Those that may run it once more for that reason.
     runs: dict[Machine, float] = field(default_factory=dict)  # When it ran on each machine.
+    # For each machine that could not record its run, those that it could tell instead.
+    unrecorded: dict[Machine, set[Machine]] = field(default_factory=dict)
     due: set[Machine] = field(default_factory=set)  # Those that were in touch with the sender while it spread.
     holders: set[Machine] = field(default_factory=set)  # Those that can still pass it on.
 

@@ -26,6 +26,7 @@ from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.daemon.state.snapshot import CLOCKS_S
 from gossipd.model.services.catalog import Catalog
 from gossipd.model.troubles import traits_of
+from tests.sim.histories.model import Machine
 from tests.sim.host import Host
 from tests.sim.recorders import write_snapshot
 from tests.sim.world import RUNNING, World
@@ -41,7 +42,7 @@ class Process:
 
     has_address = SimpleNamespace(is_set=lambda: True)
 
-    def __init__(self, world: World, host: Host, seeds: list[str], files: dict[str, tuple[str, dict]]) -> None:
+    def __init__(self, world: World, host: Host, machine: Machine, files: dict[str, tuple[str, dict]]) -> None:
         """`files` has the text and the record of failures of each service's file. It outlives the process."""
         self.node = host.core
         self.clock = lambda: world.now
@@ -49,7 +50,8 @@ class Process:
         self.add_listener = self.listeners.append
         self.sources = defaultdict(lambda: AddressSource("joined"))  # By seed.
         self.files = files
-        self.node.set_seed_check(lambda: bool(seeds))
+        self.node.set_seed_check(lambda: bool(machine.seeds))
+        self._machine = machine
         self._world = world
         self._host = host
         serf = self.node.serf
@@ -66,13 +68,25 @@ class Process:
         self._rendered_from = None
         self._compared_from = None
 
-    def save(self) -> None:
+    @property
+    def is_running(self) -> bool:
+        return self._host.core is self.node and self._host.state is RUNNING
+
+    def save(self) -> bool:
+        self._machine.has_unsaved_state = bool(self._machine.disk_fault)
+        if self._machine.disk_fault:
+            return False
         write_snapshot(self._host)
-        self._saved_version = self.node.serf.snapshot.version
+        self._saved_version = self.node.serf.snapshot.written_version = self.node.serf.snapshot.version
         self._saved_at = self.clock()
+        return True
 
     def save_if_due(self) -> None:
-        if self.node.serf.snapshot.urgent_version > self._saved_version or self.clock() >= self._saved_at + CLOCKS_S:
+        if (
+            self._machine.has_unsaved_state
+            or self.node.serf.snapshot.urgent_version > self._saved_version
+            or self.clock() >= self._saved_at + CLOCKS_S
+        ):
             self.save()
 
     def begin_drain(self, service: str) -> None:
@@ -82,7 +96,7 @@ class Process:
         self._announce()
 
     def _announce(self) -> None:
-        if self._host.core is self.node and self._host.state is RUNNING:
+        if self.is_running:
             self._world.run_in_core(self._host, self._announcer.advance)
             if self._announcer.next_deadline() < inf:
                 self._world.at(self._announcer.next_deadline(), self._announce)

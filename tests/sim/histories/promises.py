@@ -161,7 +161,7 @@ class Promises:
         late_s = self._processes[observer.name].node.member(machine.name).since - machine.ended_at
         paused_s = sum(length for _, length in self._model.delays)
         text = f"{observer.name} dates the leave of {machine.name} {late_s:.0f} s late"
-        self._expect("1 times", late_s < DETECTION_S + paused_s, text)
+        self._expect("1 times", late_s < DETECTION_S + paused_s + self._clock_error_s(), text)
 
     def _check_agreement(self, machine: Machine) -> None:
         """Check that all members list a departure alike, even if none of them can know what has really happened."""
@@ -171,6 +171,9 @@ class Promises:
             if status or not self._may_be_reaped(machine):
                 views[status, self._stop_at(observer.name, machine)] = observer.name
         self._expect("1 agreement", len(views) <= 1, f"the members differ about {machine.name}: {views}")
+
+    def _clock_error_s(self) -> float:
+        return sum(one.clock_error_s for one in self._model.machines.values())
 
     def _stop_at(self, observer: str, machine: Machine) -> str:
         member = self._processes[observer].node.member(machine.name)
@@ -220,6 +223,11 @@ class Promises:
             message.may_repeat.remove(machine)
             self._excuse("2 runs once", "its sender crashed as its wait ended")
             return
+        told = message.unrecorded.get(machine)
+        is_unmarked = told is not None and not machine.disk_fault and not message.holders <= {machine, *told}
+        if is_unmarked or (told is not None and message.name.startswith("query")):
+            self._excuse("2 runs once", "neither its disk nor its peers have recorded the run")
+            return
         self._expect("2 runs once", machine not in message.runs, f"{message.name} runs twice on {machine.name}")
         if message.sent_at < machine.created_at <= self._spread_until(message):
             self._excuse("2 not before creation", "it was still on its way")
@@ -265,7 +273,10 @@ class Promises:
         elif members - due and message.name.startswith("event"):
             self._excuse("2 delivered", "no running process has the event")
         for machine in sorted(due, key=lambda one: one.name):
-            self._expect("2 delivered", machine in message.runs, f"{machine.name} has missed {message.name}")
+            if machine not in message.runs and message.sent_at <= machine.unrecorded_until:
+                self._excuse("2 delivered", "its disk has failed")
+            elif machine in running or not machine.script_s:
+                self._expect("2 delivered", machine in message.runs, f"{machine.name} has missed {message.name}")
 
     # 3. DNS and generated files
 

@@ -9,15 +9,16 @@ SIZES = (1, 2, 2, 3, 3, 3, 3, 3, 4, 4, 4, 5, 6, 8, 12)  # Most faults need only 
 STEPS_MAX = 24
 WAITS_S = (0, 0.01, 0.3, 1, 3, 5, 5, 5, 8, 12, 15, 35, 70)
 SKIPS_H = (1, 20, 25, 100)  # These lie on both sides of the timeouts for departed members.
+CLOCK_STEPS_S = (-7200, -60, 60, 7200)
 ENDINGS = ("stop", "kill", "cut", "leave")
 STOPS = ("stop", "stop_daemon", "reboot", "poweroff")
 
 # The weights of the steps for a machine that runs, for one that does not, and for the whole fleet.
 WHILE_UP = {
     "stop": 8, "kill": 4, "cut": 2, "leave": 1, "restart": 5, "pause": 1, "move": 1, "forget": 3,
-    "event": 7, "query": 1, "tag": 1, "service": 1, "drain": 1,
+    "event": 7, "query": 1, "tag": 1, "service": 1, "drain": 1, "disk": 2, "slow": 2, "clock": 1,
 }  # fmt: skip
-WHILE_DOWN = {"start": 12, "reinstall": 2, "new": 1, "replace": 1, "move": 1}
+WHILE_DOWN = {"start": 10, "start_behind": 2, "reinstall": 2, "new": 1, "replace": 1, "move": 1}
 FLEET = {"new": 4, "split": 3, "heal": 3, "loss": 1, "skip": 1, "calm": 1, "blackout": 1}
 
 
@@ -64,6 +65,10 @@ def draw_history(seed: int) -> list[str]:
                 words.append(rng.choice(down or up))
             elif kind == "pause":
                 words.append(rng.choice(WAITS_S))
+            elif kind == "disk":
+                words.append(rng.choice(("full", "read-only", "")))
+            elif kind == "clock":
+                words.append(rng.choice(CLOCK_STEPS_S))
         else:
             kind = pick(WHILE_DOWN)
             if kind == "replace" and unused:
@@ -74,10 +79,25 @@ def draw_history(seed: int) -> list[str]:
                 kind = "start" if kind == "replace" else kind
                 down.remove(name)
                 up.append(name)
-        steps += [" ".join(map(str, (kind, *words))), f"wait {rng.choice(WAITS_S)}"]
+        steps += _with_context(" ".join(map(str, (kind, *words))), name, rng.choice(up or down), rng)
+        steps.append(f"wait {rng.choice(WAITS_S)}")
     steps += [f"start {name}" for name in down if rng.random() < 0.5]
     if rng.random() < 0.2:
         steps += ["calm", rng.choice(("week", "week restarting"))]
     steps = [step.replace("stop", rng.choice(STOPS)) for step in steps if step != "wait 0"]
     modes = ["delay_tags"] if rng.random() < 0.5 else []
     return [*modes, f"seeds {rng.choice(('all', 'few', 'temporary'))}", *steps]
+
+
+def _with_context(step: str, name: str, other: str, rng: Random) -> list[str]:
+    """Usually add the events and restarts without which a step has no effect. They would rarely meet it by chance."""
+    kind = step.split()[0] if rng.random() < 0.75 else ""
+    wait = f"wait {rng.choice(WAITS_S)}"
+    if kind in ("disk", "slow"):
+        restart = rng.choice(([f"restart {name}"], [f"{rng.choice(('stop', 'cut'))} {name}", wait, f"start {name}"]))
+        return [step, f"event {other}", f"event {other}", f"wait {rng.choice((0.01, 1, 3))}", *restart]
+    if kind == "start_behind":
+        return [f"event {other}", "wait 70", step]
+    if kind == "query":
+        return [step, "wait 0.01", f"kill {other}", f"start {other}"]
+    return [step]

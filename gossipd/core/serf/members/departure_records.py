@@ -72,7 +72,7 @@ class DepartureRecords(Component):
         if not self._clocks.member.accepts_direct(max(entry.ltime, entry.last_stop.ltime)):
             return False
         intent = roster.intents.get(name)
-        if entry.status is LEFT and intent and not intent.is_leave and intent.supersedes(entry.ltime):
+        if entry.status is LEFT and intent and not intent.is_leave and intent.ltime > entry.ltime:
             return False
         if member := self._table.get(name):
             return member.is_secondhand and _is_later(entry, member)

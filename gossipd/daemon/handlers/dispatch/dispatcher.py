@@ -4,7 +4,7 @@ This is the entry point of the package. ordering.py decides when a queued run ma
 and a launcher (launcher.py) starts the process. `members` handlers do not run once for each event; see reconciler.py.
 The settings of a handler, including its default timeout, are in config/handlers.py. faults.py decides when a handler
 is a fault. Events for handlers with `once` pass through standby.py first. alerter.py runs `trouble` handlers.
-launch/cancel.py describes how a running command is cancelled.
+launch/cancel.py describes how a running command is cancelled, and user_runs.py what survives a restart.
 """
 
 from __future__ import annotations
@@ -22,13 +22,24 @@ import trio
 from gossipd.config.handlers import Handler
 from gossipd.core.commands import Report, Respond, ScriptResult
 from gossipd.core.event_filters import ANY, QUERY
-from gossipd.core.events import MEMBER_FAILED, MEMBER_LEAVE, MEMBER_REAP, MEMBERS, Event, MemberEvent, QueryEvent
+from gossipd.core.events import (
+    MEMBER_FAILED,
+    MEMBER_LEAVE,
+    MEMBER_REAP,
+    MEMBERS,
+    Event,
+    MemberEvent,
+    QueryEvent,
+    UserEvent,
+)
+from gossipd.core.serf.event_history import HandlerRun
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.alerter import Alerters, AlertSources
-from gossipd.daemon.handlers.dispatch.executor import Executor, SaveSnapshot
+from gossipd.daemon.handlers.dispatch.executor import Executor, RecordStart, SaveSnapshot
 from gossipd.daemon.handlers.dispatch.file_watcher import FileWatcher
 from gossipd.daemon.handlers.dispatch.reconciler import Reconciler
 from gossipd.daemon.handlers.dispatch.standby import Standby
+from gossipd.daemon.handlers.dispatch.user_runs import UserRuns
 from gossipd.daemon.handlers.launch.environment import has_safe_name
 from gossipd.daemon.handlers.launch.launcher import Launcher
 from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX, NAMES_LOGGED, abbreviate, describe_run
@@ -92,6 +103,7 @@ class Dispatcher:
         self._readiness = readiness
         self._tasks = tasks
         self._executor = Executor(engine, launcher, save_snapshot)
+        self._user_runs = UserRuns(engine, save_snapshot)
         self._handlers: tuple[Handler, ...] = ()
         self._has_confirmed_scripts = False  # This is True if the last successful `confirm_handlers` found any.
         self._unfinished: Counter[str] = Counter()  # This counts the waiting and running runs of each script.
@@ -109,11 +121,13 @@ class Dispatcher:
         engine.add_responder(self.may_respond, runs_scripts=True)
 
     def start(self, handlers: Sequence[Handler]) -> None:
-        """Install the initial handlers, and resume the queries that a previous daemon left unreported.
+        """Install the initial handlers, and resume the user events and queries that a previous daemon has left.
 
         No script runs before the caller's next checkpoint.
         """
         self.replace(handlers)
+        for handler, event in self._user_runs.resume(handlers):
+            self._enqueue(handler, event)
         if any(kind in (ANY, QUERY) for handler in handlers for kind, _ in handler.filters):
             self._tasks.start(self._launcher.resume_queries, self._report, self._engine.guard)
 
@@ -206,6 +220,9 @@ class Dispatcher:
             return
         members = event.members if isinstance(event, MemberEvent) else []
         ticket = self._executor.enqueue(handler, [member.name for member in members])
+        if isinstance(event, UserEvent):
+            self._tasks.start(self._run_for_user_event, handler, self._user_runs.add(handler, event), ticket)
+            return
         on_start = None
         if isinstance(event, MemberEvent) and event.kind in DEPARTURES:
             # The members stay in the snapshot until the script starts. If this daemon exits before that, the next one
@@ -214,12 +231,23 @@ class Dispatcher:
             on_start = partial(self._engine.node.unpin_departed, members)
         self._tasks.start(self._run, handler, event, ticket, on_start)
 
+    async def _run_for_user_event(self, handler: Handler, run: HandlerRun, ticket: Ticket) -> None:
+        """Execute a run, which stays in the snapshot if the daemon stops before its end."""
+        result = await self._run(handler, run.event, ticket, record=partial(self._user_runs.record_start, handler, run))
+        if result is not None and (result.succeeded or not self._engine.life.end_requested.is_set()):
+            self._user_runs.finish(run)
+
     async def _run(
-        self, handler: Handler, event: Event, ticket: Ticket, on_start: Callable[[], None] | None = None
+        self,
+        handler: Handler,
+        event: Event,
+        ticket: Ticket,
+        on_start: Callable[[], None] | None = None,
+        record: RecordStart | None = None,
     ) -> ProcessResult | None:
         """Pass an admitted run to `Executor.run`, and remove it from the script's backlog afterwards."""
         try:
-            return await self._executor.run(handler, event, ticket, on_start)
+            return await self._executor.run(handler, event, ticket, on_start, record)
         finally:
             self._unfinished[handler.script] -= 1
 
@@ -420,6 +448,7 @@ class Dispatcher:
         if is_shutdown and self._launcher.outlives_daemon:
             with trio.move_on_after(SHUTDOWN_WAIT_S):
                 await self._closed.wait()
+            self._tasks.cancel_scope.cancel()  # The service would drop the waiting runs, which the snapshot keeps.
         self._executor.stop()
         self._tasks.cancel_scope.deadline = trio.current_time() + STOP_GRACE_S
         await self._closed.wait()

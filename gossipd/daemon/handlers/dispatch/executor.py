@@ -11,6 +11,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import nullcontext
 from functools import partial
+from typing import Protocol
 
 import trio
 
@@ -46,8 +47,14 @@ SLOW_WARNING_INTERVAL_S = 600.0
 
 log = logging.getLogger("gossipd.handlers")
 
-SaveSnapshot = Callable[[], Awaitable[None]]
-"""A function that returns when the snapshot is on the disk, or after a short timeout."""
+RecordStart = Callable[[], Awaitable[bool]]
+"""Saves in the snapshot that a run starts, and returns False if it must be skipped."""
+
+
+class SaveSnapshot(Protocol):
+    """Returns True when the snapshot is on the disk, and False after a failure or after `wait_s`."""
+
+    async def __call__(self, wait_s: float = ...) -> bool: ...
 
 
 class Executor:
@@ -99,7 +106,12 @@ class Executor:
         return nullcontext() if _is_control(handler, query) else self.enqueue(handler, members=None)
 
     async def run(
-        self, handler: Handler, event: HandlerEvent, ticket: Ticket, on_start: Callable[[], None] | None = None
+        self,
+        handler: Handler,
+        event: HandlerEvent,
+        ticket: Ticket,
+        on_start: Callable[[], None] | None = None,
+        record: RecordStart | None = None,
     ) -> ProcessResult | None:
         """Wait for the runs ahead of `ticket`, call `on_start`, run the script for `event` and return its result.
 
@@ -113,24 +125,26 @@ class Executor:
                 if on_start:
                     on_start()
                 with self._engine.guard:
-                    result = await self._run_now(handler, event)
+                    result = await self._run_now(handler, event, record)
         except trio.Cancelled:
             if self._stopping and not has_waited:
                 self._never_started += 1
             raise
         return result
 
-    async def _run_now(self, handler: Handler, event: HandlerEvent) -> ProcessResult | None:
+    async def _run_now(self, handler: Handler, event: HandlerEvent, record: RecordStart | None) -> ProcessResult | None:
         """Save the snapshot, start the script and wait for it. Log and count whatever happens."""
         finish = None  # This is set once the script has started.
         try:
             if isinstance(event, QueryEvent) and handler.signers and not event.signature:
                 raise missing_signature()
+            if record and not await record():
+                return not_run("it may have run before the restart")
             self._engine.count("handler runs")
             environment = event_variables(event, self._engine.node.name, self._engine.tags)
             stdin = await _standard_input_in_slices(event)
-            # Without this, a script that reboots the machine would run again for the same event after every boot.
-            await self._save_snapshot()
+            if not record:  # Without this, a script that reboots the machine could run again after the boot.
+                await self._save_snapshot()
             if isinstance(event, QueryEvent):
                 handler = self._with_current_signers(handler, event)
                 finish = await self._launcher.start(handler, environment, stdin, event.token, self._claim(event))

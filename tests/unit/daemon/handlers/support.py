@@ -24,7 +24,7 @@ from gossipd.daemon.handlers.launch.launcher import Launcher
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.process import NEAR_TIMEOUT_FRACTION, ProcessResult
 from gossipd.daemon.lifecycle import Lifecycle
-from tests.support.fakenode import FakeNode
+from tests.support.fakenode import FakeNode, saved
 from tests.support.memory import MemoryNetwork
 from tests.support.subsystems import FakeReadiness
 from tests.support.virtual import until
@@ -136,7 +136,7 @@ async def running(
     *specs: str | Handler,
     launcher: Launcher | None = None,
     readiness: Any = None,
-    save: Any = trio.lowlevel.checkpoint,
+    save: Any = saved,
 ) -> AsyncIterator[Dispatcher]:
     """Run a dispatcher with these handlers, and close it when the block ends. Strings are in Serf's notation."""
     handlers = [

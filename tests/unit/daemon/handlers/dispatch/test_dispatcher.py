@@ -621,7 +621,7 @@ async def test_a_stop_hands_running_and_queued_scripts_to_the_service_without_wa
 
 @pytest.mark.parametrize(
     ("has_service", "timeout_s", "ends_at", "starts"),
-    [(True, 3.0, 6.0, [0, 3]), (True, 60.0, SHUTDOWN_WAIT_S, [0, SHUTDOWN_WAIT_S]), (False, 60.0, STOP_GRACE_S, [0])],
+    [(True, 3.0, 6.0, [0, 3]), (True, 60.0, SHUTDOWN_WAIT_S, [0]), (False, 60.0, STOP_GRACE_S, [0])],
 )
 @in_virtual_time
 async def test_a_shutdown_waits_a_limited_time_for_the_service(has_service, timeout_s, ends_at, starts):

@@ -23,6 +23,7 @@ from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
 from gossipd.daemon.handlers.dispatch.reconciler import ONCE_WAIT_MAX_S, SETTLE_S
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
+from tests.support.fakenode import saved
 from tests.support.members import build_member
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import in_virtual_time
@@ -47,9 +48,8 @@ class Machine(Daemon):
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
             readiness = ViewReadiness(self.engine, lambda: bool(self.seeds) or self.engine.node.knows_others)
-            save = trio.lowlevel.checkpoint
             self.dispatcher = await nursery.start(
-                run_handlers, self.engine, self.launcher, readiness, save, AlertSources(list, "")
+                run_handlers, self.engine, self.launcher, readiness, saved, AlertSources(list, "")
             )
             self.dispatcher.start(self.handlers)
             await super().run()
