@@ -53,7 +53,7 @@ def test_a_new_machine_reports_an_old_outage_which_does_not_fail_its_playbook(la
     new.start([ana.gossip])
     code, out, err = new.ctl("status", "--wait", "25s", "--members", "2")
     assert code == 0 and "all is well" not in out and "not waiting for" in err
-    assert new.ctl("status", "--nagios", "--warn-failed", "10", "--wait", "25s", "--members", "2")[0] == 0
+    assert new.ctl("status", "--nagios", "--wait", "0.1s", "--members", "2")[0] == 2
     assert [one.ctl("status", "--nagios")[0] for one in (ana, new)] == [2, 2]
     assert new.ctl("status", "--wait", "0.1s")[0] == new.ctl("status", "--members", "2")[0] == 4
     assert ana.ctl("status", "--wait", "0.1s", "--members", "2")[0] == 4

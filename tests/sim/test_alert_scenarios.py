@@ -222,7 +222,7 @@ def test_the_histories_of_known_faults(seed, history):
 
 def test_random_histories_keep_the_promises():
     counts = sum((passing_run("alerts", seed=seed).counts for seed in range(1, sized(10, 60) + 1)), Counter())
-    assert {what[0] for what in counts if "except" not in what} == set("6789")
+    assert {what[0] for what in counts if "except" not in what} == set("16789")
 
 
 @pytest.mark.soak

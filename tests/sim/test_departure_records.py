@@ -2,6 +2,7 @@
 
 import pytest
 
+from gossipd.core.serf import snapshot_format
 from gossipd.core.serf.leave_confirmation import CONFIRMATION_MAX_S
 from gossipd.core.serf.members.departure_records import LISTED_MAX, SAMPLE_MAX
 from gossipd.core.serf.messages import (
@@ -47,6 +48,28 @@ def test_a_new_member_has_the_address_tags_cause_and_time_of_a_failure_and_an_ev
 def test_a_machine_that_was_off_for_long_spreads_no_member_that_the_others_have_dropped(removal):
     world = play(f"new a b e; wait 5; stop b; wait 5; {removal}; wait 20; restart a; new d; wait 40; start b; wait 90")
     assert views(world, "e") == {"b": "failed"}
+    assert not decode_push_pull(world.hosts["b"].core.serf.local_state(True, world.now)).departures
+
+
+def test_neither_does_one_whose_peers_have_been_upgraded(monkeypatch):
+    monkeypatch.setattr(snapshot_format, "_HORIZON", b"# unknown: ")
+    world = play("new a b e; wait 5; stop b; wait 5; leave e; skip 25; wait 20; restart a; start b; wait 90")
+    assert views(world, "e") == {"b": "failed"}
+
+
+def test_neither_does_one_that_was_suspended():
+    history = "new a b c e; wait 5; split b; pause b 300; wait 20; leave e; wait 270; heal; wait 90; new d"
+    assert views(play(f"{history}; wait 60", tombstone_timeout_s=100), "e") == {"b": "failed"}
+
+
+def test_a_new_member_reports_a_missing_one_without_listing_it():
+    world = play("new a b e; wait 5; kill e; wait 20; skip 25; wait 30; new d; wait 5; restart d; wait 15")
+    assert not views(world, "e") and world.hosts["d"].core.departures.missing["e"].is_secondhand
+
+
+def test_a_failure_reaches_another_cluster_that_has_reaped_members():
+    world = play("new a e; wait 5; leave e; skip 25; wait 20; split a; new b c; wait 60; kill c; wait 20; calm")
+    assert views(world, "c") == dict.fromkeys("ab", "failed")
 
 
 def test_an_old_member_that_fails_as_a_new_one_joins_is_listed_although_younger_ones_were_reaped():
@@ -65,7 +88,9 @@ def test_a_failure_that_no_member_has_seen_is_passed_on():
 
 
 def failures(names, **fields):
-    records = [DepartureRecord(name, bytes([10, 0, 0, 9]), 7946, b"", 1, 0, "")._replace(**fields) for name in names]
+    records = [
+        DepartureRecord(name, bytes([10, 0, 0, 9]), 7946, b"", 1, 0, "", 1, False)._replace(**fields) for name in names
+    ]
     return encode_push_pull(PushPullState(2, dict.fromkeys(names, 1), [], 1, 1, failed=names, departures=records))
 
 
@@ -95,7 +120,7 @@ def test_the_list_and_the_push_pulls_are_bounded():
         {"name": ""},
         {"name": "me"},
         {"name": "a b"},
-        {"age_ms": 10**8},
+        {"age_ms": 10**9},
     ],
 )
 def test_an_invalid_or_expired_record_is_ignored(fields):
@@ -121,3 +146,14 @@ def test_a_leave_waits_for_its_confirmation_only_within_its_time_limit(fault, ti
     host = world.hosts["b"]
     assert world.wait_for(lambda: host.state is not RUNNING, 10) == pytest.approx(duration_s, abs=0.2)
     assert any("confirmed" in text for _, _, text in host.notices) == (fault != "heal")
+
+
+def test_the_time_of_a_leave_is_corrected_repeatedly_but_not_beyond_what_this_process_saw():
+    bench = SerfBench()
+    member = bench.member_joins("a")
+    bench.member_goes_down("a")
+    failed_at = member.changed
+    bench.serf.roster.apply_leave_intent("a", 5, failed_at + 100, bench.out)
+    for offered_s, expected_s in (80, 80), (90, 80), (20, 20), (-50, 0):
+        bench.serf.roster.backdate_leave(member, failed_at + offered_s)
+        assert member.since == failed_at + expected_s

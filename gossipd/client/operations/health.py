@@ -79,8 +79,6 @@ class Report(NamedTuple):
         """Return the report without the troubles that concern only members which the daemon has never seen alive."""
         names = set(self.health.secondhand)
         health = copy(self.health)
-        health.failed = [name for name in health.failed if name not in names]
-        health.members -= len(self.health.failed) - len(health.failed)
         health.troubles = [one for one in health.troubles if not (one.members and names.issuperset(one.members))]
         return self._replace(health=health)
 

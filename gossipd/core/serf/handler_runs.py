@@ -97,8 +97,8 @@ class HandlerRuns(Component):
         """Take over a node's mark, and return True if it is new and must be rebroadcast."""
         if name == self._local_name and mark > self._history.mark:
             self._set_own_mark(mark)
-            self._skips_replays = True
-            for run in [run for run in self._runs if run.event.is_replay]:
+            self._skips_replays = bool(self._restored.alive)  # A reinstalled node has run nothing.
+            for run in [run for run in self._runs if run.event.is_replay and self._skips_replays]:
                 self.remove(run)
         if mark > self._marks.get(name, 0) and (name in self._marks or len(self._marks) < MARKS_MAX):
             self._marks[name] = mark

@@ -49,7 +49,7 @@ class RestoredState:
     key_fingerprint: str = ""  # The key with which the node encrypted, if it had one and recorded it.
     silences: dict[str, Silence] = field(default_factory=dict)  # By ID.
     stops: dict[str, Stop] = field(default_factory=dict)
-    horizon: int = 0  # See members/departure_records.py.
+    horizon: int = 0  # See members/stale_departures.py.
     wall_offset_s: float = field(default=0.0, compare=False)  # With this, the parser has converted the Unix times.
 
     def with_plausible_clocks(self) -> RestoredState:

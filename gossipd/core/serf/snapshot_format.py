@@ -20,7 +20,7 @@ gossipd adds these lines, which Serf skips as comments:
     # since: NAME TIME NUMBER   When a member departed, in Unix seconds, and its incarnation. A failed member with a
                                 time but no metadata has been reaped, and is missing.
     # secondhand: NAME          This node knows a departed member only from the record of a peer.
-    # horizon: N                Such records count only from this Lamport time on.
+    # horizon: N                Stale records count only from this Lamport time on. The default lies above `clock`.
     # stopped: NAME HEX         The metadata of a member that stopped for a while.
     # status: NAME N            The Lamport time of the last intent about a member.
     # stop: NAME N,KIND,N       The Lamport time and the kind of a member's leave, and its timeout in seconds.
@@ -129,6 +129,7 @@ class SnapshotParser:
         self._tags: dict[str, bytes] = {}
         self._stopped: dict[str, bytes] = {}
         self._has_clock = False
+        self._has_horizon = False
         self._runs_bytes = 0
         self._partial_line = b""
         self._skipping_line = False  # True while the rest of an overlong line is discarded.
@@ -154,6 +155,8 @@ class SnapshotParser:
         restored = self._restored
         if self._skipped_members:
             restored.warn(f"more than {self._members_max} members, {self._skipped_members} lines ignored")
+        if not self._has_horizon:
+            restored.horizon = _default_horizon(restored)
         restored.tags = self._decode_metadata(self._tags)
         restored.stopped = self._decode_metadata(self._stopped)
         restored.ends_in_newline = not self._partial_line and not self._skipping_line
@@ -224,6 +227,7 @@ class SnapshotParser:
             restored.times[name] = replace(restored.times[name], is_secondhand=True)
         elif fields := _HORIZON_LINE.fullmatch(line):
             restored.horizon = int(fields[1])
+            self._has_horizon = True
         elif not line.startswith(_SKIPPED):
             self._note_damage("unrecognized snapshot line", line)
 
@@ -331,6 +335,11 @@ class SnapshotParser:
         self._restored.invited = False
 
 
+def _default_horizon(state: RestoredState) -> int:
+    """Return the horizon of a file without one. Serf or an earlier version may have dropped any member."""
+    return state.clock + 1 if state.clock and state.alive else 0
+
+
 def is_single_line(name: str) -> bool:
     """Return True if a name has no line break. Other names must not be written, because they could forge lines."""
     return "\n" not in name and "\r" not in name
@@ -354,7 +363,7 @@ def serialize(state: RestoredState, wall_offset_s: float, *, has_left: bool) -> 
     for name, time in state.times.items():
         lines.append(_SINCE + to_bytes(f"{name} {max(0.0, time.since + wall_offset_s):.3f} {time.incarnation}"))
     lines += [_SECONDHAND + to_bytes(name) for name, time in state.times.items() if time.is_secondhand]
-    if state.horizon:
+    if state.horizon != _default_horizon(state):
         lines.append(_HORIZON + b"%d" % state.horizon)
     lines += [_STATUS + to_bytes(f"{name} {ltime}") for name, ltime in state.status_ltimes.items()]
     lines += [_STOP + to_bytes(name) + b" " + stop.encode() for name, stop in state.stops.items()]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.effects import INFO, Effect, Notice
@@ -12,6 +13,7 @@ from gossipd.core.serf.members.departures import Prune, Stage
 from gossipd.core.serf.members.members import Members
 from gossipd.core.serf.members.missed_prunes import MissedPrunes
 from gossipd.core.serf.members.roster import LEAVING, LEFT, ignore_join_result
+from gossipd.core.serf.members.stale_departures import StaleDepartures
 from gossipd.core.serf.messages import PushPullState, decode_push_pull, encode_push_pull
 from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.serf.silences.table import Silences
@@ -26,7 +28,13 @@ class StateSync(Component):
     """Encodes this node's Serf state for a push/pull, and merges a peer's."""
 
     def __init__(
-        self, shared: SharedState, members: Members, events: UserEvents, runs: HandlerRuns, silences: Silences
+        self,
+        shared: SharedState,
+        members: Members,
+        events: UserEvents,
+        runs: HandlerRuns,
+        silences: Silences,
+        suspended_s: Callable[[], float],
     ) -> None:
         super().__init__(shared)
         self._roster = members.roster
@@ -34,7 +42,8 @@ class StateSync(Component):
         self._events = events
         self._runs = runs
         self._missed_prunes = MissedPrunes(shared, members.roster)
-        self._records = DepartureRecords(shared, members.roster)
+        self._stale = StaleDepartures(shared, members.roster, suspended_s)
+        self._records = DepartureRecords(shared, members.roster, self._stale)
         self._silences = silences
         self._next_catch_up = -math.inf  # The earliest time for the next catch-up, in monotonic seconds.
 
@@ -81,7 +90,7 @@ class StateSync(Component):
                 silences=self._silences.encode(now),
                 stops={name: one.last_stop for name, one in roster.departures.left.items() if one.last_stop.ltime},
                 departures=self._records.select(join, now),
-                horizon=self._records.horizon(),
+                horizon=self._stale.horizon(),
                 marks=self._runs.marks(),
             )
         )
@@ -140,6 +149,7 @@ class StateSync(Component):
         self._merge_intents(state, now, out)
         if is_member:
             self._records.adopt_times(state, now)
+            self._stale.on_peer_list(state, now)
 
     def _merge_intents(self, state: PushPullState, now: float, out: list[Effect]) -> None:
         """Apply a leave intent for each member that the peer lists as left, and a join intent for each other one."""

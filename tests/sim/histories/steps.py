@@ -82,7 +82,7 @@ def draw_history(seed: int) -> list[str]:
         steps += _with_context(" ".join(map(str, (kind, *words))), name, rng.choice(up or down), rng)
         steps.append(f"wait {rng.choice(WAITS_S)}")
     steps += [f"start {name}" for name in down if rng.random() < 0.5]
-    if rng.random() < 0.2:
+    if seed % 5 == 0:
         steps += ["calm", rng.choice(("week", "week restarting"))]
     steps = [step.replace("stop", rng.choice(STOPS)) for step in steps if step != "wait 0"]
     modes = ["delay_tags"] if rng.random() < 0.5 else []

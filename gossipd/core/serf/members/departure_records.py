@@ -3,22 +3,19 @@
 Serf's state has only the name, status and status time of such a member. A record adds its address, its tags, the cause
 of its failure and the age of its departure. A member that is known only from a record is *secondhand*. It is listed and
 reported like any other, but causes no event and gets no traffic.
-
-A record must not bring back a member that the cluster has removed. Ages and prunes prevent that for a few days. A node
-that has been off for longer, however, takes all members that it misses for recent failures. Therefore each node also
-keeps one Lamport time, the *horizon*, which lies above the status times of all members that it has dropped, and ignores
-records below it. A node adopts a peer's horizon once it knows all members that the peer knows.
+stale_departures.py keeps records from bringing back a member that the cluster has dropped long ago.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
 
-from gossipd.core.addresses import plain_ip
+from gossipd.core.addresses import pack_ip
 from gossipd.core.effects import Effect
-from gossipd.core.serf.members.departures import UNREPORTED, Departure, Stage
+from gossipd.core.serf.members.departures import MISSING_KEPT_S, SEARCHED_MAX, UNREPORTED, Departure, Stage
 from gossipd.core.serf.members.reaping import is_due
 from gossipd.core.serf.members.roster import FAILED, LEFT, Roster
+from gossipd.core.serf.members.stale_departures import StaleDepartures
 from gossipd.core.serf.messages import DEPARTURES_MAX, DepartureRecord, PushPullState
 from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.serf.tags import service_names
@@ -27,7 +24,7 @@ from gossipd.core.swim.table import Member, address_of
 from gossipd.model.stops import NO_STOP
 
 SAMPLE_MAX = 64
-"""A push/pull other than a join has random samples of this many failed members and this many that have left."""
+"""A push/pull other than a join has random samples of this many failed, missing and left members each."""
 
 LISTED_MAX = 4096
 """Records of further failures are ignored while this many members are listed as failed. The same holds for leaves."""
@@ -36,28 +33,46 @@ LISTED_MAX = 4096
 class DepartureRecords(Component):
     """Selects the records for a push/pull, and applies those of a peer."""
 
-    def __init__(self, shared: SharedState, roster: Roster) -> None:
+    def __init__(self, shared: SharedState, roster: Roster, stale: StaleDepartures) -> None:
         super().__init__(shared)
         self._roster = roster
+        self._stale = stale
         self._departures = roster.departures
 
     def select(self, join: bool, now: float) -> list[DepartureRecord]:
         """Return the records to send. If they do not all fit a join, it gets the failures and the latest leaves."""
-        groups = [list(self._departures.left), list(self._departures.failed)]
-        if not join:
-            groups = [self._rng.sample(names, SAMPLE_MAX) if len(names) > SAMPLE_MAX else names for names in groups]
-        return [_record_of(self._table[name], now) for name in (groups[0] + groups[1])[-DEPARTURES_MAX:]]
+        self._stale.review_absence(now)
+        entries: list[Departure] = []
+        for stage in Stage.LEFT, Stage.MISSING, Stage.FAILED:
+            group = [one for one in self._departures.at(stage).values() if one.name not in self._stale.withheld]
+            entries += group if join or len(group) <= SAMPLE_MAX else self._rng.sample(group, SAMPLE_MAX)
+        return [self._record_of(entry, now) for entry in entries[-DEPARTURES_MAX:]]
 
-    def horizon(self) -> int:
-        """Return the horizon to send. It is 0 while members of the snapshot are still missing from the list."""
-        return 0 if any(map(self._departures.at, UNREPORTED)) else self._snapshot.horizon
+    def _record_of(self, entry: Departure, now: float) -> DepartureRecord:
+        member = self._table.get(entry.name)
+        known = member or entry
+        cause = member.cause if member and member.cause is not Cause.MISSED_DEPARTURE else None
+        return DepartureRecord(
+            entry.name,
+            pack_ip(entry.address[0]),
+            entry.address[1],
+            entry.meta,
+            known.incarnation,
+            age_ms=max(0, int(1000 * (now - entry.since))),
+            why=CAUSE_TEXT.get(cause, "") if cause else "",
+            ltime=known.ltime,
+            # A missing member may have left beyond a partition, and have been reaped there.
+            is_stale=entry.name in self._stale.names or entry.stage is Stage.MISSING or not known.incarnation,
+        )
 
     def news(self, state: PushPullState, now: float) -> list[tuple[Departure, Cause]]:
         """Return the departures in a peer's state that this node should add or replace, oldest first."""
+        self._stale.review_absence(now)
         left = set(state.left)
-        entries = [(_entry_of(one, state, one.name in left, now), classify(one.why)) for one in state.departures]
+        records = (one for one in state.departures if not one.is_stale or one.ltime >= self._snapshot.horizon)
+        entries = ((_entry_of(one, state, one.name in left, now), classify(one.why)) for one in records)
         news = [(entry, cause) for entry, cause in entries if self._is_news(entry)]
-        due = {entry.name: service_names(entry.meta) for entry, _ in news if is_due(entry, self._config, now)}
+        due = {entry.name: service_names(entry.meta) for entry, _ in news if self._has_expired(entry, now)}
         if any(due.values()):  # The last member with a service is not reaped after a leave.
             provided = {service for member in self._table.values() for service in service_names(member.meta)}
             due = {
@@ -82,7 +97,18 @@ class DepartureRecords(Component):
         # Serf's agents keep raising the time of a leave, so it may overtake that of the prune.
         if (prune := roster.pruned.get(name)) and (entry.ltime <= prune.ltime or entry.since <= prune.received):
             return False
-        return entry.ltime >= self._snapshot.horizon and self._config.accepts_name(name) and self._has_room(entry)
+        return self._config.accepts_name(name) and self._has_room(entry)
+
+    def _has_expired(self, entry: Departure, now: float) -> bool:
+        """Return True if a member would be reaped at once, and would not be reported as missing either."""
+        goes_missing = (
+            entry.status is FAILED
+            and entry.incarnation
+            and now < entry.since + self._config.reconnect_timeout_s + MISSING_KEPT_S
+            and len(self._departures.searched) < SEARCHED_MAX
+            and not self._memberlist.members.is_up_at(entry.address)
+        )
+        return is_due(entry, self._config, now) and not goes_missing
 
     def _has_room(self, entry: Departure) -> bool:
         return len(self._departures.left if entry.status is LEFT else self._departures.failed) < LISTED_MAX
@@ -92,24 +118,15 @@ class DepartureRecords(Component):
         for entry, cause in news:
             if self._has_room(entry):
                 self._roster.add_secondhand(entry, cause, now, out)
+        if news:
+            self._roster.reap(now, out)
 
     def adopt_times(self, state: PushPullState, now: float) -> None:
-        """Take over a peer's horizon, and the times of the leaves of which this node has learned late."""
+        """Take over the times of the leaves of which this node has learned late."""
         for record in state.departures:
             member = self._table.get(record.name)
             if member and member.status is LEFT and state.stops.get(record.name) == member.last_stop:
                 self._roster.backdate_leave(member, now - record.age_ms / 1000)
-        is_higher = self._snapshot.horizon < state.horizon <= self._clocks.member.time
-        if is_higher and all(name in self._table or name in self._departures for name in state.status_ltimes):
-            self._snapshot.raise_horizon(state.horizon)
-
-
-def _record_of(member: Member, now: float) -> DepartureRecord:
-    why = CAUSE_TEXT.get(member.cause, "") if member.cause and member.cause is not Cause.MISSED_DEPARTURE else ""
-    age_ms = max(0, int(1000 * (now - member.since)))
-    return DepartureRecord(
-        member.name, plain_ip(member.addr), member.port, member.meta, member.incarnation, age_ms, why
-    )
 
 
 def _entry_of(record: DepartureRecord, state: PushPullState, has_left: bool, now: float) -> Departure:
@@ -120,13 +137,12 @@ def _entry_of(record: DepartureRecord, state: PushPullState, has_left: bool, now
         record.meta,
         now - record.age_ms / 1000,
         incarnation=record.incarnation,
-        ltime=state.status_ltimes.get(record.name, 0),
+        ltime=record.ltime,
         is_secondhand=True,
     )
     if not has_left:
         return entry
-    # A push/pull lists a leave with one less than its time.
-    return replace(entry, stage=Stage.WAS_LEFT, ltime=entry.ltime + 1, last_stop=state.stops.get(entry.name, NO_STOP))
+    return replace(entry, stage=Stage.WAS_LEFT, last_stop=state.stops.get(entry.name, NO_STOP))
 
 
 def _is_later(entry: Departure, known: Member | Departure) -> bool:

@@ -59,12 +59,13 @@ class _Wait:
     def __init__(self, arguments: Arguments) -> None:
         self.members_min = arguments.integer("members", default=0, minimum=1, maximum=COUNT_MAX)
         self.wait_s = arguments.seconds("wait", 0.0, minimum=0) if arguments.text("wait") else None
+        self._sets_up_machine = self.wait_s and self.members_min and not arguments.flag("nagios")
         self.connect = partial(connect, arguments)
         self._goal = NO_RESPONSE
 
     def decisive(self, report: Report) -> Report:
         """Return the part of a report that decides the exit status. A new machine is not to blame for old failures."""
-        return report.without_secondhand() if self.wait_s and self.members_min else report
+        return report.without_secondhand() if self._sets_up_machine else report
 
     def run(self, timeout_s: float, is_acceptable: Callable[[Report], bool], test_extra_s: float = 0.0) -> Report:
         """Return the final report. Raises HealthUnknown."""
@@ -145,14 +146,14 @@ def _report_to_nagios(arguments: Arguments, wait: _Wait, thresholds: Thresholds)
     try:
         report = wait.run(
             arguments.seconds("timeout", NAGIOS_TIMEOUT_S),
-            lambda report: nagios.level_of(wait.decisive(report), thresholds) is Level.OK,
+            lambda report: nagios.level_of(report, thresholds) is Level.OK,
             test_extra_s=0.0 if arguments.text("timeout") else NAGIOS_TEST_EXTRA_S,
         )
     except HealthUnknown as unknown:
         failure = _local_failure(unknown, arguments)
         level = Level.CRITICAL if failure or unknown.is_daemon_absent else Level.UNKNOWN
         return nagios.write_line(level, printable(str(failure or unknown)))
-    level = nagios.level_of(wait.decisive(report), thresholds)
+    level = nagios.level_of(report, thresholds)
     if level is Level.OK and not report.is_tested:
         return nagios.write_line(Level.UNKNOWN, UNTESTED)
     return nagios.write_line(level, nagios.describe(report, time()), nagios.performance_data(report, thresholds))

@@ -460,6 +460,7 @@ class Dispatcher:
     def mark_closed(self) -> None:
         """Log what the stop did to the unfinished runs, and let `close` return. All tasks must have ended."""
         self._executor.log_stop_summary()
+        self._user_runs.log_stop_summary()
         self._closed.set()
 
 

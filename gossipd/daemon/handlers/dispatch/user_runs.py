@@ -53,6 +53,11 @@ class UserRuns:
     def finish(self, run: HandlerRun) -> None:
         self._runs.remove(run)
 
+    def log_stop_summary(self) -> None:
+        waiting = list(self._runs.unfinished().values()).count(False)
+        if waiting and self._engine.node.keeps_members:
+            log.info("skipped runs for user events follow if this node resumes from its snapshot count=%d", waiting)
+
     async def record_start(self, handler: Handler, run: HandlerRun) -> bool:
         """Save that a run starts, and return False if it must be skipped. If this is cancelled, the run still waits."""
         node = self._engine.node

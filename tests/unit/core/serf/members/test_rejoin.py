@@ -164,8 +164,8 @@ def test_a_member_whose_address_belongs_to_another_one_now_is_not_searched():
     bench.member_joins("on the host of b").move(bytes([10, 0, 0, 2]), 7947)
     finish_join(bench)
     attempts_within(bench, 1.0)
-    assert sorted(bench.serf.departures.searched) == ["b", "c"] and "a" not in saved_state(bench).peers("me")
-    assert {*attempts_within(bench, 60.0)} == {B, C}
+    assert sorted(bench.serf.departures.searched) == ["b", "c"] and "a" in saved_state(bench).alive
+    assert {*attempts_within(bench, 60.0)} == {B, C} and "a" not in saved_state(bench).peers("me")
 
 
 # pings

@@ -611,7 +611,7 @@ def test_our_state_goes_out_without_empty_slots():
     bench.member_goes_down("a")
     bench.receive_message(leave(3, "a"))
     a = bench.member("a")
-    record = DepartureRecord("a", a.addr, a.port, a.meta, a.incarnation, 2500, "")
+    record = DepartureRecord("a", a.addr, a.port, a.meta, a.incarnation, 2500, "", 3, True)
     assert bench.serf.local_state(True, a.since + 2.5) == encode_push_pull(
         PushPullState(4, {"me": 0, "a": 2}, ["a"], 1, 1, failed=[], stops={"a": Stop(3)}, departures=[record])
     )
