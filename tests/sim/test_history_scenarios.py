@@ -320,6 +320,15 @@ RACES = {
         "new a b c d; split a b; wait 12; poweroff a b c; replace b e; heal; start a; wait 5; stop a; start a",
         898952449,
     ),
+    "a late clock hides an event with an early Lamport time": (
+        "seeds temporary; new a b c; event c; kill b; replace b d; wait 12; new e; stop_daemon c d e; "
+        "reinstall c; reinstall e; event e; wait 70; start_behind d",
+        932711490,
+    ),
+    "an unrecorded event looks younger than the restart": (
+        "new a b c d e; wait 0.01; disk a full; event a; wait 0.01; cut a; start a; stop_daemon e; wait 5",
+        932712087,
+    ),
     "the only peer moves during a stop": ("new a; new b; wait 5; reboot b; move a", 653066540),
     "gossip about a stop misses the only reachable peer": (
         "new a b c d e f g h i j k l; wait 5; split d i; wait 1; reboot d; wait 8",

@@ -37,6 +37,7 @@ class Machine:
     joined_at: float = inf  # When it was first in touch with another member.
     met: dict[str, float] = field(default_factory=dict)  # When it was last in touch with each name.
     seen_alive: dict[str, float] = field(default_factory=dict)  # When it began to list each name as alive.
+    saved_names: set[str] = field(default_factory=set)  # All members that it has listed when it wrote its snapshot.
     witnesses: set[Machine] = field(default_factory=set)  # Those that can know how its latest process ended.
 
     @property

@@ -77,6 +77,8 @@ class Process:
         if self._machine.disk_fault:
             return False
         write_snapshot(self._host)
+        if self._machine.status == "alive":
+            self._machine.saved_names.update(self.node.serf.roster.table)
         self._saved_version = self.node.serf.snapshot.written_version = self.node.serf.snapshot.version
         self._saved_at = self.clock()
         return True

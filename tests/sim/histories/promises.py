@@ -143,6 +143,9 @@ class Promises:
         self._expect("1 members", seen == wanted, f"{observer.name} lists {machine.name} as {seen}, not {wanted}")
 
     def _check_departed(self, observer: Machine, machine: Machine) -> None:
+        if not any(machine.name in one.saved_names for one in self._model.running()):
+            self.counts["1 not checked: no running machine has ever listed it"] += 1
+            return
         allowed = self._allowed_statuses(observer, machine)
         seen = str(status_at(self._world.hosts[observer.name], machine.name))
         text = f"{observer.name} lists {machine.name} as {seen!r}, not as one of {list(allowed)}"
@@ -199,8 +202,6 @@ class Promises:
         is_unordered = bool(model.unmet.get(name))
         if self._may_be_reaped(machine) and now > observer.met.get(name, -inf) + LISTED_S:
             allowed[""] = REAPED
-        elif met_at == -inf:
-            allowed[""] = "no running machine has met it"
         elif name in model.forgotten_at and (is_unordered or met_at < model.forgotten_at[name]):
             allowed[""] = "the name was once forgotten"
         if is_unordered or not any(now < one.met[name] + LISTED_S for one in machine.witnesses & running):
