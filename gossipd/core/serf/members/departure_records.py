@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from gossipd.core.addresses import pack_ip
 from gossipd.core.effects import Effect
-from gossipd.core.serf.members.departures import MISSING_KEPT_S, SEARCHED_MAX, UNREPORTED, Departure, Stage
+from gossipd.core.serf.members.departures import UNREPORTED, Departure, Stage
 from gossipd.core.serf.members.reaping import is_due
 from gossipd.core.serf.members.roster import FAILED, LEFT, Roster
 from gossipd.core.serf.members.stale_departures import StaleDepartures
@@ -103,9 +103,7 @@ class DepartureRecords(Component):
         """Return True if a member would be reaped at once, and would not be reported as missing either."""
         goes_missing = (
             entry.status is FAILED
-            and entry.incarnation
-            and now < entry.since + self._config.reconnect_timeout_s + MISSING_KEPT_S
-            and len(self._departures.searched) < SEARCHED_MAX
+            and self._departures.keeps_missing(entry.incarnation, now - entry.since - self._config.reconnect_timeout_s)
             and not self._memberlist.members.is_up_at(entry.address)
         )
         return is_due(entry, self._config, now) and not goes_missing
