@@ -295,6 +295,17 @@ def test_a_crash_with_unsaved_tags_of_peers_ends_right(mode, crash):
     assert checker.play_steps(fleet, crash)["3 files"]
 
 
+def test_a_clock_that_is_corrected_during_a_stop_leaves_the_missed_events_to_the_next_start():
+    world = checker.new_world(1)
+    fleet = Fleet(world)
+    for step in ("new a b", "wait 5", "stop b", "wait 5", "event a", "wait 70", "start_behind b", "wait 5"):
+        fleet.apply(step)
+    with pytest.MonkeyPatch.context() as stopping:
+        stopping.setattr(world, "listeners", [])
+        fleet.apply("clock b")
+    assert checker.play_steps(fleet, "restart b")["2 runs once"] == 2
+
+
 # Random histories found these. Most depend on the timing that their seed gives them.
 RACES = {
     "a seed responds while it leaves": ("new a; stop a; new b c; start a", 9203379),
