@@ -5,6 +5,7 @@ import pytest
 from gossipd.core.serf import snapshot_format
 from gossipd.core.serf.leave_confirmation import CONFIRMATION_MAX_S
 from gossipd.core.serf.members.departure_records import LISTED_MAX, SAMPLE_MAX
+from gossipd.core.serf.members.stale_departures import ABSENCE_S
 from gossipd.core.serf.messages import (
     DEPARTURE_AGE_MS_MAX,
     DEPARTURES_MAX,
@@ -126,6 +127,14 @@ def test_the_list_and_the_push_pulls_are_bounded():
 def test_an_invalid_or_expired_record_is_ignored(fields):
     serf = merged(failures(["a"], **fields), failures(["ipv6"], addr=bytes(15) + b"\1"), validate_names=True)
     assert list(serf.departures.failed) == ["ipv6"]
+
+
+@pytest.mark.parametrize(("settings", "limit_s"), [({}, ABSENCE_S), ({"tombstone_timeout_s": 60}, 60)])
+def test_records_become_stale_after_a_long_time_without_a_push_pull(settings, limit_s):
+    serf = merged(failures(["a"]), **settings)
+    merged_at = serf.departures.failed["a"].since
+    states = [decode_push_pull(serf.local_state(True, merged_at + after_s)) for after_s in (limit_s, limit_s + 1)]
+    assert [state.departures[0].is_stale for state in states] == [False, True]
 
 
 def test_a_host_without_a_member_adds_no_departures():

@@ -10,7 +10,7 @@ from gossipd.core.serf.event_history import SEEN_MAX, UNSENT_MAX
 from gossipd.core.serf.members.departures import PRUNED_MAX, Prune
 from gossipd.core.serf.messages import EventSlot, PushPullState, UserEventMessage, decode, encode_push_pull
 from gossipd.core.serf.snapshot_format import SnapshotParser
-from gossipd.core.serf.user_events import DATED_S
+from gossipd.core.serf.user_events import CLOCK_STEP_MIN_S, DATED_S
 from tests.support.serf import SOURCE, SerfBench, replay
 
 
@@ -62,6 +62,17 @@ def test_a_node_ages_while_its_machine_is_suspended():
 
 def test_a_creation_in_the_future_hides_no_event():
     assert merge(restarted(new_node(), now=50.0), ("missed", 9, 500)) == ["missed"]
+
+
+def test_small_steps_of_the_wall_clock_count_once_they_add_up_to_a_correction():
+    bench = new_node()
+    merge(bench)
+    bench = restarted(bench, now=200.0 - CLOCK_STEP_MIN_S / 2)
+    assert merge(bench, ("old", 8, 102), ("missed", 9, 100)) == []
+    for offset_s, expected in (0.9 * CLOCK_STEP_MIN_S, []), (CLOCK_STEP_MIN_S, ["missed"]):
+        bench.serf.events.note_wall_offset(offset_s, bench.now, bench.out)
+        bench.run_until(bench.now)
+        assert [one.name for one in bench.events() if isinstance(one, UserEvent)] == expected
 
 
 def test_a_join_in_the_future_hides_no_event_that_is_sent_after_the_start():
