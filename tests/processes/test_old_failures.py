@@ -1,0 +1,23 @@
+"""What a real daemon says and publishes about a member that failed before it joined."""
+
+import pytest
+
+from tests.support.processes import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_new_member_reports_an_old_failure_and_keeps_it_out_of_files(lab, tmp_path):
+    old, db, new = lab.gossipd("old"), lab.gossipd("db1", tags={"service:db": "5432"}), lab.gossipd("new")
+    lab.start_cluster(old, db)
+    db.kill()
+    wait_until(lambda: old.statuses()["db1"] == "failed", "db1 has failed")
+    new.start([old.gossip])
+    assert new.ctl("status", "--wait", "20s", "--members", "2")[0] == 0
+    wait_until(lambda: new.ctl("status", "--nagios")[1].startswith("CRITICAL"), "the outage is reported")
+
+    template, output = tmp_path / "servers.j2", tmp_path / "servers"
+    template.write_text("servers:{% for member in members %} {{ member.host }}{% endfor %};")
+    status, _, errors = new.ctl("render", "--service", "db", str(template), str(output))
+    assert (status, output.read_text()) == (0, "servers:;")
+    assert errors == "gossipctl: the service 'db' is only on members that are gone: db1\n"
