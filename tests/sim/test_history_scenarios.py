@@ -340,6 +340,14 @@ RACES = {
         "new a b c d e; wait 0.01; disk a full; event a; wait 0.01; cut a; start a; stop_daemon e; wait 5",
         932712087,
     ),
+    "the sender's clock stands still while its event waits": (
+        "new a b; stop a; poweroff b; start a; event a; reboot a; wait 5; reinstall b; start_behind a",
+        42071711,
+    ),
+    "the disk of a lone node fails while a run waits": (
+        "new a; slow a; event a; event a; wait 5; disk a full; wait 20; restart a",
+        42071835,
+    ),
     "the only peer moves during a stop": ("new a; new b; wait 5; reboot b; move a", 653066540),
     "gossip about a stop misses the only reachable peer": (
         "new a b c d e f g h i j k l; wait 5; split d i; wait 1; reboot d; wait 8",

@@ -100,6 +100,9 @@ class Fleet:
             self._world.hosts[machine.name].settings[WALL_OFFSET] -= lag_s
             machine.clock_lag_s += lag_s
             machine.clock_error_s += lag_s
+            for message in self._model.messages.values():
+                if message.sender is machine and (message.runs.keys() <= {machine} or message.is_still_saved):
+                    message.clock_lag_s += lag_s
             self.promises.review_start(machine)
             self._boot(machine, self._processes[machine.name].files)
             self._resolve_seeds(machine.name)

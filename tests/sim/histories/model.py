@@ -65,6 +65,7 @@ class Message:
     name: str
     sent_at: float
     sender: Machine
+    clock_lag_s: float = 0.0  # How far the sender's clock fell behind while the event waited in its snapshot.
     is_still_saved: bool = False  # The sender crashed just after the event's wait had ended.
     may_repeat: set[Machine] = field(default_factory=set)  # Those that may run it once more for that reason.
     runs: dict[Machine, float] = field(default_factory=dict)  # When it ran on each machine.

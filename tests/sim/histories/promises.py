@@ -225,8 +225,9 @@ class Promises:
             self._excuse("2 runs once", "its sender crashed as its wait ended")
             return
         told = message.unrecorded.get(machine)
-        is_unmarked = told is not None and not machine.disk_fault and not message.holders <= {machine, *told}
-        if is_unmarked or (told is not None and message.name.startswith("query")):
+        # Its own snapshot may offer the run again too, as one that still waits.
+        has_mark = machine.found_at < inf and set() < message.holders - {machine} <= (told or set())
+        if told is not None and (message.name.startswith("query") or not (has_mark or machine.disk_fault)):
             self._excuse("2 runs once", "neither its disk nor its peers have recorded the run")
             return
         self._expect("2 runs once", machine not in message.runs, f"{message.name} runs twice on {machine.name}")
@@ -263,7 +264,7 @@ class Promises:
         """Return until when a message may seem new, because it was on the network or in a paused process."""
         paused_s = sum(length for start, length in self._model.delays if start + length >= message.sent_at)
         is_slow = self._lossy_at >= message.sent_at or message.name.startswith("query")
-        return message.sent_at + paused_s + (LOSSY_SPREAD_S if is_slow else SPREAD_S)
+        return message.sent_at + paused_s + message.clock_lag_s + (LOSSY_SPREAD_S if is_slow else SPREAD_S)
 
     def _check_delivery(self, message: Message) -> None:
         running = self._model.running()
