@@ -88,6 +88,12 @@ def test_a_failure_that_no_member_has_seen_is_passed_on():
     assert views(world, "c") == dict.fromkeys("abd", "failed")
 
 
+def test_the_only_witness_of_a_leave_corrects_all_others_within_a_minute():
+    others = "a b d e f g h i j k"
+    history = f"new {others} c l; wait 5; cut {others}; wait 20; stop c; wait 5; cut l; start {others}; wait 40"
+    assert set(views(play(f"{history}; start l; wait 60"), "c").values()) == {"left"}
+
+
 def failures(names, **fields):
     records = [
         DepartureRecord(name, bytes([10, 0, 0, 9]), 7946, b"", 1, 0, "", 1, False)._replace(**fields) for name in names
