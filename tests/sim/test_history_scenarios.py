@@ -348,6 +348,10 @@ RACES = {
         "new a; slow a; event a; event a; wait 5; disk a full; wait 20; restart a",
         42071835,
     ),
+    "a disk fills up just before a power cut": (
+        "new a b c d e; wait 8; disk d full; event b; cut d; start d; wait 3",
+        398165977,
+    ),
     "the only peer moves during a stop": ("new a; new b; wait 5; reboot b; move a", 653066540),
     "gossip about a stop misses the only reachable peer": (
         "new a b c d e f g h i j k l; wait 5; split d i; wait 1; reboot d; wait 8",

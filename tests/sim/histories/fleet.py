@@ -94,6 +94,8 @@ class Fleet:
                 self._lose_unsaved_state(machine)
             if machine.disk_fault == "read-only":
                 machine.disk_fault = ""
+            elif machine.disk_fault:
+                machine.unrecorded_until = self._world.now + SPREAD_S
             if machine.has_retired:
                 former = machine
                 machine = Machine(former.name, former.ip, self._world.now, former.seeds, former.tags)
