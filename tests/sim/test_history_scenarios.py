@@ -352,6 +352,14 @@ RACES = {
         "new a b c d e; wait 8; disk d full; event b; cut d; start d; wait 3",
         398165977,
     ),
+    "a late clock makes a forget seem later than the next failure": (
+        "new a b e f; wait 9; kill f; wait 9; forget a f; kill e; start f; wait 5; kill f; wait 35; start_behind e",
+        398166334,
+    ),
+    "a member with an unrecorded run is forgotten and returns": (
+        "new a b c d; wait 8; disk d read-only; event d; wait 3; cut d; wait 15; forget b d; start d",
+        398166472,
+    ),
     "the only peer moves during a stop": ("new a; new b; wait 5; reboot b; move a", 653066540),
     "gossip about a stop misses the only reachable peer": (
         "new a b c d e f g h i j k l; wait 5; split d i; wait 1; reboot d; wait 8",

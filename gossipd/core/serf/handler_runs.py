@@ -88,9 +88,8 @@ class HandlerRuns(Component):
 
     def marks(self) -> Mapping[str, int]:
         """Drop the marks of unknown nodes, and return the others for a push/pull."""
-        self._marks = {
-            name: mark for name, mark in self._marks.items() if name in self._table or name in self._departures
-        }
+        known = self._table, self._departures, self._snapshot.pruned  # A forgotten member may return with its disk.
+        self._marks = {name: mark for name, mark in self._marks.items() if any(name in names for names in known)}
         return self._marks
 
     def merge_mark(self, name: str, mark: int) -> bool:

@@ -227,6 +227,7 @@ class Promises:
         told = message.unrecorded.get(machine)
         # Its own snapshot may offer the run again too, as one that still waits.
         has_mark = machine.found_at < inf and set() < message.holders - {machine} <= (told or set())
+        has_mark &= self._world.now < message.runs.get(machine, inf) + LISTED_S
         if told is not None and (message.name.startswith("query") or not (has_mark or machine.disk_fault)):
             self._excuse("2 runs once", "neither its disk nor its peers have recorded the run")
             return

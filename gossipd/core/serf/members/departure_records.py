@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from gossipd.core.addresses import pack_ip
 from gossipd.core.effects import Effect
-from gossipd.core.serf.members.departures import UNREPORTED, Departure, Stage
+from gossipd.core.serf.members.departures import UNREPORTED, Departure, Prune, Stage
 from gossipd.core.serf.members.reaping import is_due
 from gossipd.core.serf.members.roster import FAILED, LEFT, Roster
 from gossipd.core.serf.members.stale_departures import StaleDepartures
@@ -94,8 +94,7 @@ class DepartureRecords(Component):
         known = self._departures.get(name)
         if known and (known.stage in UNREPORTED or (known.stage is Stage.MISSING and not _is_later(entry, known))):
             return False
-        # Serf's agents keep raising the time of a leave, so it may overtake that of the prune.
-        if (prune := roster.pruned.get(name)) and (entry.ltime <= prune.ltime or entry.since <= prune.received):
+        if (prune := roster.pruned.get(name)) and _precedes(entry, prune):
             return False
         return self._config.accepts_name(name) and self._has_room(entry)
 
@@ -141,6 +140,13 @@ def _entry_of(record: DepartureRecord, state: PushPullState, has_left: bool, now
     if not has_left:
         return entry
     return replace(entry, stage=Stage.WAS_LEFT, last_stop=state.stops.get(entry.name, NO_STOP))
+
+
+def _precedes(entry: Departure, prune: Prune) -> bool:
+    """Compare Lamport times where they are reliable, because a wrong wall clock misdates a restored prune."""
+    # Serf's agents keep raising the time of a leave, so it may overtake that of the prune.
+    may_be_raised = entry.status is LEFT and entry.last_stop.ltime <= prune.ltime
+    return entry.ltime <= prune.ltime or (may_be_raised and entry.since <= prune.received)
 
 
 def _is_later(entry: Departure, known: Member | Departure) -> bool:
