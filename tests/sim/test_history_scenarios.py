@@ -360,6 +360,19 @@ RACES = {
         "new a b c d; wait 8; disk d read-only; event d; wait 3; cut d; wait 15; forget b d; start d",
         398166472,
     ),
+    "the kind of a stop arrives after the leave": (
+        "seeds temporary; new a b c; wait 5; leave a; new d; restart c; poweroff b; wait 5; stop c; start b; "
+        "reboot d; start c",
+        398167664,
+    ),
+    "a node has neither a snapshot nor seeds": (
+        "seeds temporary; new a b c; disk c full; wait 35; poweroff c; start c",
+        398167412,
+    ),
+    "a node is created with a late clock and restarts": (
+        "new a b c d e f g; split f g; leave c; event f; wait 70; start_behind c; wait 35; kill c; start c",
+        398167325,
+    ),
     "the only peer moves during a stop": ("new a; new b; wait 5; reboot b; move a", 653066540),
     "gossip about a stop misses the only reachable peer": (
         "new a b c d e f g h i j k l; wait 5; split d i; wait 1; reboot d; wait 8",

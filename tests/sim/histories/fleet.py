@@ -99,6 +99,8 @@ class Fleet:
             if machine.has_retired:
                 former = machine
                 machine = Machine(former.name, former.ip, self._world.now, former.seeds, former.tags)
+            elif machine.started_at == machine.created_at:
+                machine.created_lag_s = machine.clock_lag_s
             self._world.hosts[machine.name].settings[WALL_OFFSET] -= lag_s
             machine.clock_lag_s += lag_s
             machine.clock_error_s += lag_s

@@ -232,7 +232,7 @@ class Promises:
             self._excuse("2 runs once", "neither its disk nor its peers have recorded the run")
             return
         self._expect("2 runs once", machine not in message.runs, f"{message.name} runs twice on {machine.name}")
-        if message.sent_at < machine.created_at <= self._spread_until(message):
+        if message.sent_at < machine.created_at <= self._spread_until(message) + machine.created_lag_s:
             self._excuse("2 not before creation", "it was still on its way")
         else:
             text = f"{message.name} runs on {machine.name}, which is {machine.created_at - message.sent_at:.1f} s newer"
