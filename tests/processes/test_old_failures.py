@@ -21,3 +21,5 @@ def test_a_new_member_reports_an_old_failure_and_keeps_it_out_of_files(lab, tmp_
     status, _, errors = new.ctl("render", "--service", "db", str(template), str(output))
     assert (status, output.read_text()) == (0, "servers:;")
     assert errors == "gossipctl: the service 'db' is only on members that are gone: db1\n"
+    errors = new.ctl("render", "--service", "db", "--tag", "service:db=5432", str(template), str(output))[2]
+    assert errors.startswith("gossipctl: among the members that match --tag, the service 'db' is only on ")
