@@ -11,6 +11,7 @@ from tests.support.processes import wait_until
 pytestmark = pytest.mark.slow
 
 # This interpreter has a full disk while the file `full` exists, and its clock lags by the size of `late` in ms.
+# Each of its starts looks like a boot.
 PYTHON = """#!{python}
 import errno, os, runpy, sys, time
 sys.path.insert(0, os.getcwd())
@@ -21,6 +22,8 @@ def sync(fd):
     fsync(fd)
 os.fsync = sync
 time.time = lambda: now() - os.path.getsize("{directory}/late") / 1000
+import gossipd.daemon.system.boot as boot
+boot.booted_at = time.time
 del sys.argv[1:3]
 runpy.run_module("gossipd", run_name="__main__")
 """

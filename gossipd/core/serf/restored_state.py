@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
+from math import inf
 
 from gossipd.core.addresses import Address, parse_address
 from gossipd.core.serf.event_history import EventHistory
@@ -51,6 +52,7 @@ class RestoredState:
     stops: dict[str, Stop] = field(default_factory=dict)
     horizon: int = 0  # See members/stale_departures.py.
     wall_offset_s: float = field(default=0.0, compare=False)  # With this, the parser has converted the Unix times.
+    booted_at: float = field(default=inf, compare=False)  # The machine's last boot, if it is known.
 
     def with_plausible_clocks(self) -> RestoredState:
         """Return a shallow copy in which each clock that no cluster can have reached is reset to 0."""

@@ -19,11 +19,12 @@ from tests.sim.histories.handler import Handler
 from tests.sim.histories.model import REBOOT_TIMEOUT_S, SERVICES, Forgetting, Machine, Message, Model
 from tests.sim.histories.process import Process
 from tests.sim.histories.promises import CALM_S, LISTED_S, SAVE_S, SPREAD_S, Promises, service_tag
-from tests.sim.host import WALL_OFFSET
+from tests.sim.host import BOOTED_AT, WALL_OFFSET
 from tests.sim.world import PORT, RUNNING, World
 
 RESTART_S = 0.4
 SLOW_SCRIPT_S = 20.0
+BOOT_S = 0.002  # The time from a boot to the daemon's start. It exceeds the precision of the snapshot.
 EPOCH = 1_800_000_000
 CLOCK_ERROR_MAX_S = 1_000_000
 LOOKUP_S = 30.0  # The interval at which the daemon resolves its seeds.
@@ -99,9 +100,12 @@ class Fleet:
             if machine.has_retired:
                 former = machine
                 machine = Machine(former.name, former.ip, self._world.now, former.seeds, former.tags)
-            elif machine.started_at == machine.created_at:
-                machine.created_lag_s = machine.clock_lag_s
-            self._world.hosts[machine.name].settings[WALL_OFFSET] -= lag_s
+            settings = self._world.hosts[machine.name].settings
+            if lag_s:
+                if settings.get(BOOTED_AT, inf) <= machine.created_at:
+                    machine.created_lag_s = machine.clock_lag_s
+                settings[BOOTED_AT] = self._world.now - BOOT_S
+                settings[WALL_OFFSET] -= lag_s
             machine.clock_lag_s += lag_s
             machine.clock_error_s += lag_s
             for message in self._model.messages.values():

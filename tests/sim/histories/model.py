@@ -31,7 +31,7 @@ class Machine:
     has_unsaved_state: bool = False  # Its latest write of the snapshot has failed.
     unrecorded_until: float = -inf  # It cannot tell which of the events up to this time it has run.
     clock_lag_s: float = 0.0  # How far its wall clock has fallen behind while it was off.
-    created_lag_s: float = 0.0  # That lag at its creation, if it has restarted before the correction.
+    created_lag_s: float = 0.0  # That lag at its creation, if it has rebooted before the correction.
     clock_error_s: float = 0.0  # The sum of all such lags and of all steps of its wall clock.
     is_paused: bool = False
     found_at: float = inf  # When its current process first listed another member.
