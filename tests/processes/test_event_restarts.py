@@ -11,7 +11,7 @@ from tests.support.processes import wait_until
 pytestmark = pytest.mark.slow
 
 # This interpreter has a full disk while the file `full` exists, and its clock lags by the size of `late` in ms.
-# Each of its starts looks like a boot.
+# Its start looks like a boot if the file `boot` exists.
 PYTHON = """#!{python}
 import errno, os, runpy, sys, time
 sys.path.insert(0, os.getcwd())
@@ -23,7 +23,8 @@ def sync(fd):
 os.fsync = sync
 time.time = lambda: now() - os.path.getsize("{directory}/late") / 1000
 import gossipd.daemon.system.boot as boot
-boot.booted_at = time.time
+if os.path.exists("{directory}/boot"):
+    boot.booted_at = time.time
 del sys.argv[1:3]
 runpy.run_module("gossipd", run_name="__main__")
 """
@@ -89,9 +90,26 @@ def test_a_missed_event_runs_when_the_clock_is_corrected(lab, tmp_path):
     pair.sender.ctl("event", "missed")
     wait_until(lambda: pair.sender.stats()["serf"]["event_queue"] == "0", "the gossip has ended")
     created_at = float((tmp_path / "snapshot").read_text().partition("# events: ")[2].split()[0])
+    (tmp_path / "boot").touch()
     (tmp_path / "late").write_bytes(bytes(int(1000 * (time.time() - created_at))))
     pair.start()
     assert pair.send("new") == ["new"]
     (tmp_path / "late").write_bytes(b"")
     pair.send("next")
     assert pair.send("last").count("missed") == 1
+
+
+def test_a_node_that_was_created_with_a_late_clock_runs_no_older_event_after_the_correction(lab, tmp_path):
+    other = lab.gossipd("cal")
+    other.start()
+    other.ctl("event", "old")
+    sent_at = time.monotonic()
+    wait_until(lambda: time.monotonic() > sent_at + 3, "the event is no longer on its way")
+    (tmp_path / "late").write_bytes(bytes(60_000))
+    pair = Pair(lab, tmp_path)
+    pair.stop()
+    pair.start()
+    (tmp_path / "late").write_bytes(b"")
+    pair.send("next")
+    assert other.ctl("join", pair.node.host) == (0, "joined\n", "")
+    assert pair.send("last") == ["next", "last"]
