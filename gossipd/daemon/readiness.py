@@ -17,7 +17,6 @@ from copy import copy
 from itertools import chain
 from math import inf
 
-from gossipd.core.events import Event
 from gossipd.core.swim.table import Member, Status
 from gossipd.daemon.engine import Engine
 from gossipd.model.panic_threshold import without_left_or_displaced
@@ -38,10 +37,10 @@ class ViewReadiness:
         self.may_have_cluster = may_have_cluster
         self._first_member_at = inf  # This is the monotonic time at which another member was first alive.
         self._was_complete = False
-        engine.add_listener(self._note_first_member)
+        engine.add_listener(lambda _: self._note_first_member())
 
-    def _note_first_member(self, event: Event) -> None:
-        """Record the time of the first event at which another member is alive."""
+    def _note_first_member(self) -> None:
+        """Record the time at which another member is first seen alive."""
         if self._first_member_at == inf and self._engine.node.live_addresses():
             self._first_member_at = self._engine.clock()
 
@@ -71,6 +70,7 @@ class ViewReadiness:
         if self._was_complete:
             return False
         node = self._engine.node
+        self._note_first_member()  # A return that is coalesced with the member's failure causes no event.
         if self._first_member_at == inf:
             self._was_complete = not self.may_have_cluster()
         else:

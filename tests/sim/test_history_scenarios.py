@@ -308,6 +308,10 @@ def test_a_clock_that_is_corrected_during_a_stop_leaves_the_missed_events_to_the
 
 # Random histories found these. Most depend on the timing that their seed gives them.
 RACES = {
+    "the first member returns while its failure is being coalesced": (
+        "new a b c; wait 25; cut a b c; wait 30; start a; wait 60; start b",
+        1,
+    ),
     "a seed responds while it leaves": ("new a; stop a; new b c; start a", 9203379),
     "the first peer after a restart is leaving": (
         "new a b c; wait 12; stop b; stop c; wait 12; stop a; start b; wait 0.3; split b; wait 70; start c; event c",

@@ -359,6 +359,8 @@ class Promises:
             return
         check(self._world, observer.name, within_s=10.0)
         causes = {str(trouble.cause) for trouble in self._processes[observer.name].troubles()}
+        if outages and len(running) > 1:
+            self._expect("4 outage", "outage" in causes, f"{observer.name} does not report that {outages[0]}")
         tolerated = set()
         if any(at > self._world.now - RECENT_S for at in model.faults):
             tolerated |= {"flapping"}

@@ -59,6 +59,12 @@ def test_a_node_waits_for_its_first_member_however_long_it_takes():
     assert cluster.reason() == ""
 
 
+def test_a_first_member_counts_even_if_it_causes_no_event():
+    cluster = Cluster()
+    cluster.alive = 1
+    assert cluster.reason() == ""
+
+
 def test_failed_members_and_those_in_the_snapshot_both_count_as_absent():
     for cluster in (Cluster(in_snapshot=3), Cluster(failed=3), Cluster(in_snapshot=1, failed=2)):
         reasons = []
