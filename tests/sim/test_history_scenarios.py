@@ -308,6 +308,10 @@ def test_a_clock_that_is_corrected_during_a_stop_leaves_the_missed_events_to_the
 
 # Random histories found these. Most depend on the timing that their seed gives them.
 RACES = {
+    "a machine is drained before the former owner of its address has failed": (
+        "new a b c d e f; cut b; wait 8; pause e 0; cut a c e f g; wait 8; replace a h; drain h",
+        670445818,
+    ),
     "the first member returns while its failure is being coalesced": (
         "new a b c; wait 25; cut a b c; wait 30; start a; wait 60; start b",
         1,

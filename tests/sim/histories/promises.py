@@ -300,8 +300,15 @@ class Promises:
                     if key not in views:
                         views[key] = read(self._processes[observer.name], machine.service)
                     is_right = (machine.ip in views[key]) == machine.serves
+                    if not is_right and machine.is_drained and self._lists_former_owner(observer, machine):
+                        self._excuse(promise, "the former owner of its address has not failed yet")
+                        continue
                     text = "" if is_right else f"{observer.name} {'lacks' if machine.serves else 'has'} {machine.name}"
                     self._expect(promise, is_right, text)
+
+    def _lists_former_owner(self, observer: Machine, machine: Machine) -> bool:
+        former = (one for one in self._model.departed() if one.ip == machine.ip)
+        return any(status_at(self._world.hosts[observer.name], one.name) == "alive" for one in former)
 
     def _check_last_resort(self) -> None:
         """Check that the only database stays in use without a gap after its daemon has stopped."""
