@@ -308,6 +308,14 @@ def test_a_clock_that_is_corrected_during_a_stop_leaves_the_missed_events_to_the
 
 # Random histories found these. Most depend on the timing that their seed gives them.
 RACES = {
+    "a member that has missed an event sends one to a restarted node with a full disk": (
+        "new a b c; wait 70; split a c; disk c full; event a; wait 3; cut c; start c; wait 12; event b",
+        670446571,
+    ),
+    "a machine that has left for good returns and dies among strangers": (
+        "seeds temporary; new a b; wait 35; leave a; start a; split b; new d; new e; wait 5; kill a",
+        670447058,
+    ),
     "a machine is drained before the former owner of its address has failed": (
         "new a b c d e f; cut b; wait 8; pause e 0; cut a c e f g; wait 8; replace a h; drain h",
         670445818,

@@ -99,6 +99,7 @@ class Fleet:
                 machine.unrecorded_until = self._world.now + SPREAD_S
             if machine.has_retired:
                 former = machine
+                self._model.unmet.setdefault(former.name, []).append(former.witnesses)
                 machine = Machine(former.name, former.ip, self._world.now, former.seeds, former.tags)
             settings = self._world.hosts[machine.name].settings
             if lag_s:
