@@ -24,7 +24,7 @@ class Cluster:
         self.unlisted = []
         serf = SimpleNamespace(missed_departures=SimpleNamespace(preview=lambda now: self.unlisted))
         self.node = SimpleNamespace(
-            name="me", is_adding_members=False, serf=serf, members=lambda: self.members.values()
+            name="me", is_adding_members=False, serf=serf, members=lambda: self.members.values(), live_addresses=set
         )
         self.members = {}
         self.change("a", UP)
