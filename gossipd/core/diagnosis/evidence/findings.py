@@ -114,7 +114,7 @@ class Findings:
         findings = []
         for name, path in self._tester.paths.items():
             member = self._roster.table.get(name)
-            finding = self._finding_of(name, now)
+            finding = self.finding_of(name, now)
             if member is None or not member.is_up or finding is None:
                 continue
             if traits_of(finding.cause).may_be_gone and self._was_seen_running(name):
@@ -134,13 +134,13 @@ class Findings:
                 findings.append(MemberFinding(member.name, member.address, finding, has_control, is_up=False))
         return [self._with_shared_address(found) for found in findings]
 
-    def _finding_of(self, name: str, now: float) -> Result | None:
+    def finding_of(self, name: str, now: float) -> Result | None:
         path = self._tester.paths.get(name)
         return path.finding if path and path.finding and self._holds(path, path.finding, now) else None
 
     def _finding_of_failed(self, member: Member, now: float) -> Result | None:
         """Return what a test or a sign of life shows about a failed member, beyond its cause of death."""
-        tested = self._finding_of(member.name, now)
+        tested = self.finding_of(member.name, now)
         if tested is not None and tested.cause is TroubleCause.UNKNOWN:
             tested = None
         if tested is not None and tested.symptom is Symptom.OTHER_LISTENER and self._has_successor(member):
@@ -159,6 +159,10 @@ class Findings:
         if tested is not None and tested.cause is TroubleCause.CRASH and has_other_cause:
             symptom = Symptom.REFUSED_AFTER_SILENCE if member.cause is Cause.NO_RESPONSE else None
             return tested._replace(since=since, symptom=symptom)
+        was_reachable = member.cause in (Cause.PORT_REFUSED, Cause.STOPPED, Cause.OVERLOADED)
+        if tested is not None and tested.cause is TroubleCause.DOWN and was_reachable:
+            reason = wording.EXPLANATIONS[Cause.NO_RESPONSE][1]
+            return tested._replace(since=since, observed=reason)  # Its machine has fallen silent since.
         return None
 
     def _has_successor(self, member: Member) -> bool:
@@ -213,7 +217,7 @@ class Findings:
             is_twin = self._is_elsewhere(address, sign) and now < sign.at + SAME_ADDRESS_KEPT_S
             if name in self._roster.table or not (is_running or is_twin):
                 continue
-            finding = self._finding_of(name, now)
+            finding = self.finding_of(name, now)
             if finding is None or finding.test is not Test.PING or finding.cause in _ENDED_BY_ANY_SIGN:
                 finding = explain_running(address, sign)._replace(since=failed_at)
             found = self._with_shared_address(
@@ -237,7 +241,7 @@ class Findings:
         """Return the members that are up but do not acknowledge this node's pings, although others do."""
         hints = []
         for name, path in self._tester.paths.items():
-            finding = self._finding_of(name, now) if now < path.confirmed_at + REPORT_FRESH_S else None
+            finding = self.finding_of(name, now) if now < path.confirmed_at + REPORT_FRESH_S else None
             if finding is None or finding.test is not Test.PING or finding.cause in _ENDED_BY_ANY_SIGN:
                 continue
             if self._roster.is_active(name) and self._tester.has_control(name, finding):
