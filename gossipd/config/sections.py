@@ -428,6 +428,12 @@ HANDLER_SETTINGS: dict[str, Setting] = {
         'the alert. With "0s", there are no reminders. Other handlers cannot have this key.',
         target="remind_s",
     ),
+    "updates": Setting(
+        Boolean(),
+        False,
+        "When an incident changes, a trouble handler runs with the state update and the id of the alert. Otherwise, "
+        "each further trouble is an alert of its own. Other handlers cannot have this key.",
+    ),
     "once": Setting(
         Text(f'{_NAME_RULE}, such as "alert"', bytes_max=NAME_LENGTH_MAX, pattern=f"({_LABEL})?"),
         "",

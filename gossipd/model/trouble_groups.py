@@ -247,7 +247,7 @@ def _combine(
     cause, reason, advice = _describe(troubles, len(names), is_incident)
     forget_advice = _forget_advice(cause, troubles, names, now - latest, failed_s)
     sentences = [sentence for sentence in (advice, forget_advice) if sentence]
-    shared_tags = _shared_tags(cause, names, by_name)
+    shared_tags = shared_tags_of(cause, names, by_name)
     return TroubleGroup(cause, names, since, latest, reason, shared_tags, sentences, troubles, is_incident)
 
 
@@ -306,7 +306,7 @@ def _round_down(duration_s: float) -> tuple[str, int]:
     return f"{units}{unit}", units * unit_s
 
 
-def _shared_tags(cause: str, names: list[str], by_name: Mapping[str, MemberLike]) -> list[SharedTag]:
+def shared_tags_of(cause: str, names: Sequence[str], by_name: Mapping[str, MemberLike]) -> list[SharedTag]:
     """Return the tags that set the named members apart from the other live ones."""
     if len(names) < 2:
         return []

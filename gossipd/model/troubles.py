@@ -109,6 +109,7 @@ class TroubleCause(StrEnum):
     OWN_OVERLOAD = "own overload", Traits()
     PACKET_SIZE = "packet size", Traits(may_be_load=True, common_reason="small packets arrive, but large ones do not")
     REBOOT = "reboot", Traits(may_be_gone=True)
+    RECURRING = "recurring", Traits(concerns_service=True, is_logged=False)
     REJECTED = "rejected", Traits(cuts_off=True, prevents_joining=True)
     RENAMED = "renamed", Traits(may_be_gone=True, common_reason="their addresses now belong to other members")
     RESOURCES = "resources", Traits(is_local_fault=True)

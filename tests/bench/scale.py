@@ -28,6 +28,20 @@ ROUNDS = 5
 CHANGES = 200
 CHANGE_INTERVAL_S = 0.05  # The members of a cluster share a budget of 20 updates a second.
 PHASE_S = 6.0  # The daemon looks for troubles at least once in this time.
+ALERT_S = 120.0
+TROUBLE_HANDLER = """[[handler]]
+on = ["trouble"]
+once = "mail"
+after = "5s"
+updates = true
+run = "printenv GOSSIPD_REASON >>{path}"
+"""
+# With a handler, each of these phases lasts until a subject has the words.
+SUBJECTS = {
+    "one service is down on all members": "db is unavailable",
+    "all five are down on all members": "more are unavailable",
+    "all five recover": "are available",
+}
 
 
 def addresses(daemon: Gossipd) -> set[str]:
@@ -57,13 +71,16 @@ def change_cpu_s(members: int, changes: int = CHANGES) -> float:
         return (cpu_s(daemon.pid) - before_s) / changes
 
 
-def longest_pauses(members: int, phase_s: float = PHASE_S) -> dict[str, float]:
+def longest_pauses(members: int, phase_s: float = PHASE_S, sends_alerts: bool = False) -> dict[str, float]:
     """Return the most CPU time that an iteration of the event loop takes in each phase."""
     key = os.urandom(32)
     cluster = StandIn(members, key, UP)
     pauses = {}
     with cluster.running(), Lab() as lab:
         daemon = RecordedGossipd(lab, "server", key, serves_dns=True)
+        alerts = lab.directory / "alerts"
+        if sends_alerts:
+            daemon.config.write_text(daemon.config.read_text() + TROUBLE_HANDLER.format(path=alerts))
         daemon.start()
         started = time.monotonic()
         for phase in _phases(daemon, cluster):
@@ -75,6 +92,8 @@ def longest_pauses(members: int, phase_s: float = PHASE_S) -> dict[str, float]:
                 time.sleep(CHANGE_INTERVAL_S)
             assert addresses(daemon), f"the daemon has no instances after: {phase}"
             daemon.ctl("status")
+            if sends_alerts and (words := SUBJECTS.get(phase)):
+                wait_until(lambda words=words: alerts.exists() and words in alerts.read_text(), words, ALERT_S)
             pauses[phase] = daemon.longest_pause(started)[0]
             started = time.monotonic()
     return pauses
@@ -89,11 +108,11 @@ def _phases(daemon: RecordedGossipd, cluster: StandIn) -> Iterator[str]:
     daemon.kill()
     daemon.start()
     yield "the daemon restarts"
-    for phase, tags in (("one service is", {"service:db": DOWN}), ("all five are", dict.fromkeys(UP, DOWN))):
+    for phase, tags in zip(SUBJECTS, ({"service:db": DOWN}, dict.fromkeys(UP, DOWN), UP), strict=True):
         for index in range(len(cluster.entries)):
             cluster.change_tags((daemon.host, GOSSIP_PORT), index, tags)
             time.sleep(0.001)
-        yield f"{phase} down on all members"
+        yield phase
 
 
 def cost_rows() -> Iterator[list[str]]:
@@ -120,8 +139,15 @@ def _ratio_row(label: str, pairs: list[tuple[float, float]], target: str) -> lis
 
 def pause_rows() -> Iterator[list[str]]:
     columns = [longest_pauses(members) for members in (1000, 5000)]
+    with_alerts = longest_pauses(5000, sends_alerts=True)
     for phase in columns[0]:
-        yield [phase, *(f"{pauses[phase] * 1000:.0f} ms" for pauses in columns), "50 ms"]
+        yield [
+            phase,
+            *(f"{pauses[phase] * 1000:.0f} ms" for pauses in columns),
+            "50 ms",
+            f"{with_alerts[phase] * 1000:.0f} ms",
+            "100 ms",
+        ]
 
 
 def disk_rows() -> Iterator[list[str]]:
@@ -132,7 +158,10 @@ def disk_rows() -> Iterator[list[str]]:
 
 TABLES = {
     "cpu": (["CPU time", "small", "large", "ratio", "target"], cost_rows),
-    "pauses": (["longest pause of the event loop", "1,000 members", "5,000 members", "target"], pause_rows),
+    "pauses": (
+        ["longest pause of the event loop", "1,000 members", "5,000 members", "target", "5,000 with alerts", "target"],
+        pause_rows,
+    ),
     "disk": (
         ["written in 30 s among 1,000 members", "snapshot", "idle", "4 tag changes a second", "target"],
         disk_rows,

@@ -175,7 +175,7 @@ def test_the_benchmark_of_long_outputs_meets_its_targets_in_a_small_cluster(name
 @pytest.mark.soak
 def test_the_benchmark_of_changes_sees_them_in_dns_and_goes_through_all_phases():
     assert scale.change_cpu_s(300, changes=4) > 0
-    assert len(scale.longest_pauses(300, phase_s=0.5)) == 5
+    assert len(scale.longest_pauses(300, phase_s=0.5)) == 6
 
 
 @pytest.mark.soak

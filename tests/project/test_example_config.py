@@ -36,7 +36,9 @@ def test_the_example_of_a_handler_works_and_has_every_key(tmp_path):
     tail = EXAMPLE.read_text().partition("# [[handler]]\n")[2].partition("# [[service]]\n")[0]
     assert re.findall(r"^# (\w+) = ", tail, flags=re.MULTILINE) == list(HANDLER_SETTINGS)
     file = tmp_path / "handler.toml"
-    lines = re.findall(r"^# ((?!interval|after|remind)\w+ = .*)", tail, re.MULTILINE)  # These need other events.
+    lines = re.findall(
+        r"^# ((?!interval|after|remind|updates)\w+ = .*)", tail, re.MULTILINE
+    )  # These need other events.
     file.write_text("[[handler]]\n" + "".join(f"{line}\n" for line in lines))
     (handler,) = load([str(file)]).handlers
     assert handler.filters == (("member-join", ""), ("user", "deploy")) and handler.timeout_s == 60.0

@@ -9,12 +9,13 @@ from math import inf
 
 import pytest
 
-from gossipd.core.alerting import alerter, sightings, survey
+from gossipd.core.alerting import alerter, endings, outbox, survey
+from gossipd.core.alerting.endings import GONE_S
+from gossipd.core.alerting.incidents import Outcome
 from gossipd.core.alerting.keepers import Keepers
-from gossipd.core.alerting.ledger import Ledger
-from gossipd.core.alerting.outbox import BACKLOG_MAX, LAST_RESORT_RETRY_S
-from gossipd.core.alerting.recovery import REBOOT_S, Outcome, Recovery
-from gossipd.core.alerting.survey import STARTUP_S
+from gossipd.core.alerting.outbox import LAST_RESORT_RETRY_S
+from gossipd.core.alerting.view import STARTUP_S
+from gossipd.model import episodes
 from tests.sim.histories import alerts
 from tests.sim.histories.alerts import AlertFleet
 from tests.sim.histories.checker import check_alerts, new_world, play_steps
@@ -46,18 +47,17 @@ INCIDENTS = {
     "service a; service c; wait 60; service a; wait 99; service a; wait 60": [
         DB[0],
         f"{WEB_ON_A[0]}; this keeps happening",
-        "All clear: *; still open: a: web is down: *, but not at the moment",
+        "Update: db is available; *; still open: a: web is down: *, but not at the moment",
         WEB_ON_A[1],
     ],
     "cut b; wait 60; forget a b; wait 30": ["Trouble: b: *", "All clear: b is no longer in the cluster; *"],
-    f"service a; wait 60; stop a; wait {REBOOT_S - 10}": WEB_ON_A,
-    f"service a; wait 60; stop a; wait {REBOOT_S + 30}": [WEB_ON_A[0], "All clear: web is no longer on a; *"],
+    f"service a; wait 60; stop a; wait {GONE_S - 10}": WEB_ON_A,
+    f"service a; wait 60; stop a; wait {GONE_S + 30}": [WEB_ON_A[0], "All clear: web is no longer on a; *"],
     "cut b; wait 28; service c; wait 9; service c; wait 60": ["Trouble: b: * is down", "All clear: b is back; *"],
-    "cut c; wait 60; start c; service c; wait 100": DB,
-    "cut c; wait 60; start c; service c; wait 300": [DB[0], "Trouble: db is unavailable; * refused; *", DB[1], DB[1]],
+    "cut c; wait 60; start c; service c; wait 100": [DB[0], "Trouble: db *refused*", DB[1], "All clear: db is up*"],
     "service a; wait 10; kill a; wait 8; start a; wait 40": ["Trouble: a: web is down: *", WEB_ON_A[1]],
     "new d e f g; wait 25; cut a b c d e f g; start a b; wait 150": ["Trouble: db is unavailable; c, d, *", DB[1]],
-    f"reboot a; wait {REBOOT_S + 99}; restart b; wait 99; restart c; wait 99": HUNG,
+    f"reboot a; wait {GONE_S + 99}; restart b; wait 99; restart c; wait 99": HUNG,
     "drain a; wait 5; reboot a; wait 99": HUNG,
     "reboot a; wait 99; skip 30; wait 99": HUNG,
     "reboot a; wait 99; forget b a; wait 30": [HUNG[0], "All clear: a is no longer in the cluster; *"],
@@ -98,6 +98,28 @@ def test_the_subjects_of_an_incident(history):
     assert len(subjects) == len(INCIDENTS[history]) and all(map(fnmatch, subjects, INCIDENTS[history])), subjects
 
 
+@pytest.mark.parametrize(("pause_s", "updates"), [(40, 0), (240, 2)])
+def test_a_slow_recovery_of_seven_machines_is_told_only_if_it_stalls(pause_s, updates):
+    recovery = f"start a; wait {pause_s}; start b; wait {pause_s};" + "".join(
+        f"start {one}; wait 40;" for one in "defg"
+    )
+    mails = mails_of(f"updates; new a b c d e f g h i; wait 25; cut a b d e f g h; wait 60; {recovery}")
+    assert [mail["state"] for mail in mails] == ["begun", *["update"] * updates, "over"]
+
+
+def test_the_wait_for_further_recoveries_is_limited(monkeypatch):
+    monkeypatch.setattr("gossipd.core.alerting.holds.RECOVERING_MEMBERS_MAX", 1)
+    mails = mails_of("updates; new a b c d e; wait 25; cut b d e; wait 60; start b; wait 50")
+    assert mails[1]["summary"].startswith("Update: b is back; still open: d, e: ")
+
+
+def test_an_old_incident_does_not_absorb_a_later_one(monkeypatch):
+    monkeypatch.setattr(outbox, "RECENT_S", 200.0)
+    mails = mails_of("updates;" + START + "cut b; wait 250; service c; wait 60; service c; wait 60")
+    assert [mail["state"] for mail in mails] == ["begun", "begun", "over", "over"]
+    assert mails[1]["id"] == mails[2]["id"] and "still open: b: " in mails[2]["summary"]
+
+
 def test_the_messages_have_the_clock_time_with_its_zone_and_the_duration(monkeypatch):
     zone = time.struct_time((2027, 1, 15, 9, 0, 25, 4, 15, 0, "CET", 3600))
     monkeypatch.setattr("gossipd.daemon.handlers.dispatch.alert_text.localtime", lambda _: zone)
@@ -121,7 +143,7 @@ def test_a_crash_loop_is_one_alert_that_ends_soon_after_it(seed):
     fleet = AlertFleet(new_world(seed))
     play_steps(fleet, "new a b c d e; wait 25;" + "kill c; wait 2; start c; wait 5;" * 12)
     _, over = fleet.promises.mails
-    assert over.at < sightings.RELAPSE_QUIET_S
+    assert over.at < 300
 
 
 @pytest.mark.parametrize(("seed", "seconds"), [(137, 68.5), (139, 69.5), (141, 70.5)])
@@ -159,27 +181,26 @@ def test_reminders_survive_their_sender_and_pause_during_a_silence():
     assert len({mail["id"] for mail in mails}) == 1
 
 
-@pytest.mark.parametrize(("count", "sent"), [(BACKLOG_MAX, BACKLOG_MAX), (BACKLOG_MAX + 1, 1)])
-def test_a_long_backlog_becomes_one_alert(count, sent):
-    outages = "".join(f"service {name}; wait 60; service {name};" for name in "abcd"[:count])
+def test_a_backlog_becomes_one_alert():
+    outages = "".join(f"service {name}; wait 60; service {name};" for name in "abcd")
     begun = [mail for mail in mails_of(f"new a b c d; wait 25; mail *; {outages}") if mail["state"] == "begun"]
-    assert (len(begun), sum(len(mail["groups"]) for mail in begun)) == (sent, count)
+    assert (len(begun), sum(len(mail["groups"]) for mail in begun)) == (1, 4)
 
 
 @pytest.mark.parametrize("script_s", [70.0, 200.0])
 def test_a_trouble_that_begins_and_ends_during_a_slow_run_is_sent_once(monkeypatch, script_s):
     monkeypatch.setattr(alerts, "SCRIPT_S", script_s)
-    mails = mails_of(START + f"service a; wait 40; service c; wait {35 + alerter.RECORD_S}; service c; wait 900")
+    mails = mails_of(START + f"service a; wait 40; service c; wait {35 + alerter.PATIENCE_S}; service c; wait 900")
     assert sum(fnmatch(mail["summary"], "Trouble (late*): db *") for mail in mails) == 1
 
 
 @pytest.mark.parametrize(
-    ("obstacle", "limit_s"), [("is_another_busy", alerter.DEFER_MAX_S), ("is_unanswered", alerter.UNANSWERED_WAIT_S)]
+    ("obstacle", "limit_s"), [("is_another_busy", alerter.DEFER_MAX_S), ("is_unanswered", alerter.PATIENCE_S)]
 )
 def test_a_member_waits_only_so_long_for_the_others(monkeypatch, obstacle, limit_s):
     def first_mail_at():
         fleet = AlertFleet(new_world(1))
-        fleet.promises.silent_until = inf  # The alert is meant to be late.
+        fleet.promises.silences = [("", "", inf)]  # The alert is meant to be late.
         for step in (START + f"service c; wait {limit_s + 60}").split("; "):
             fleet.apply(step)
         return fleet.promises.mails[0].at
@@ -196,7 +217,7 @@ def test_a_reboot_before_a_late_delivery_does_not_add_to_the_duration():
 
 def test_a_member_that_loses_many_follows_a_few_and_counts_all(monkeypatch):
     monkeypatch.setattr(survey, "LOST_MAX", 2)
-    monkeypatch.setattr("gossipd.core.alerting.reports.LOST_MAX", 2)
+    monkeypatch.setattr("gossipd.core.alerting.descriptions.LOST_MAX", 2)
     (group,) = mails_of("new a b c d e f; wait 25; cut b c d e f; wait 60")[0]["groups"]
     assert group["members"] == ["b", "c"] and "b, c, d and 2 more" in group["reason"]
 
@@ -213,6 +234,7 @@ def test_a_member_that_loses_many_follows_a_few_and_counts_all(monkeypatch):
         (500258, "new a b c d e; wait 35; stop c e; stop a b d; start c e; wait 3; service c; wait 115"),
         (600948, "new a b c d e; wait 5; kill e; wait 35; kill a; wait 15"),
         (700192, "new a b c d; wait 45; cut b; cut a c; wait 35; reinstall a; wait 70"),
+        (6115, "new a b c d e f; drain c; wait 60; split d e; wait 35; skip 25; wait 70"),
         (335, "new a; flap a 6 50 130"),
     ],
 )
@@ -223,17 +245,18 @@ def test_the_histories_of_known_faults(seed, history):
 def test_random_histories_keep_the_promises():
     counts = sum((passing_run("alerts", seed=seed).counts for seed in range(1, sized(10, 60) + 1)), Counter())
     assert {what[0] for what in counts if "except" not in what} == set("16789")
+    assert 4 * sum(counts[what] for what in counts if what.startswith("7 delivered, except")) < counts["7 delivered"]
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize(
     ("promise", "history", "patch"),
     [
-        ("6 true", "service a; wait 60; cut a; wait 90", (Recovery, "_member_outcome", lambda *_: Outcome.RECOVERED)),
-        ("7 delivered", "mail *; cut c; wait 90", (Ledger, "unsent", lambda _: [])),
+        ("6 true", "service a; wait 60; cut a; wait 90", (endings, "ENDINGS", [(lambda *_: True, Outcome.RECOVERED)])),
+        ("7 delivered", "mail *; cut c; wait 90", (outbox, "is_held", lambda *_: True)),
         ("8 in time", "cut b c; wait 90", (survey.Survey, "_with_lost_members", lambda _, troubles: troubles)),
-        ("9 recurring", "wait 60; flap a 6 50 130", (sightings, "PAUSE_MAX_S", 120.0)),
-        ("9 recurring", "wait 60; flap a 6 8 170", (sightings, "PAUSE_MAX_S", 120.0)),
+        ("9 recurring", "wait 60; flap a 6 50 130", (episodes, "MEMORY_S", 120.0)),
+        ("9 recurring", "wait 60; flap a 6 8 170", (episodes, "MEMORY_S", 120.0)),
     ],
 )
 def test_the_checker_notices_a_broken_promise(monkeypatch, promise, history, patch):

@@ -16,7 +16,7 @@ from fnmatch import fnmatch
 
 import tomli_w
 
-from gossipd.core.alerting.survey import FIRST_CHECK_S
+from gossipd.core.alerting.view import FIRST_CHECK_S
 from tests.support.disks import small_disk
 from tests.support.netns import Network
 from tests.support.processes import ROOT, Lab, wait_until, wait_until_all_alive
@@ -214,7 +214,7 @@ INCIDENTS = {
         [
             "Trouble: g1: *",
             "Trouble: web is unavailable; *",
-            "All clear: * g2; still open: g1: *",
+            "Update: * g2; still open: g1: *",
             "All clear: * g1; *",
         ],
     ),

@@ -9,11 +9,10 @@ why the candidates before it have sent nothing.
     phase      waits for                                     next phase
     IDLE       work, and this node's turn                    ASKING
     ASKING     the ledgers of the keepers                    TESTING, or IDLE if another member does the work
-    TESTING    tests of the members, as for `status`         RUNNING, or SHARING if there is nothing to send
+    TESTING    tests of the members, as for `status`         RECORDED
+    RECORDED   the next step, so that each one is short      RUNNING, or SHARING if there is nothing to send
     RUNNING    the script                                    SHARING
     SHARING    the keepers to have the result                IDLE
-
-Members may see different troubles, so only the sender of an alert finds that it is over, as long as it can.
 """
 
 from __future__ import annotations
@@ -24,10 +23,13 @@ from math import inf
 
 from gossipd.core.alerting.keepers import KEEPERS, Keepers
 from gossipd.core.alerting.ledger import Ledger
+from gossipd.core.alerting.messages import State
 from gossipd.core.alerting.outbox import Outbox
-from gossipd.core.alerting.reports import Report, State
-from gossipd.core.alerting.subjects import subject
+from gossipd.core.alerting.picture import observe
+from gossipd.core.alerting.reports import Report
+from gossipd.core.alerting.sightings import GATHER_S
 from gossipd.core.alerting.survey import Survey
+from gossipd.core.alerting.topics import CONTACT
 from gossipd.core.commands import CheckPaths
 from gossipd.core.diagnosis.diagnosis import UNUSUAL_MAX
 from gossipd.core.effects import Effect
@@ -37,11 +39,9 @@ from gossipd.model.troubles import Trouble, traits_of
 POLL_S = 1.0  # The troubles are read this often while they or the members change.
 IDLE_POLL_S = 5.0
 TURN_S = 3.0  # The time between the turns of two candidates.
-SUSPICION_WAIT_S = 30.0  # Until its first trouble is this old, an alert waits for members whose failure is in doubt.
-UNANSWERED_WAIT_S = 15.0  # A candidate that gets no reply from the keepers tries for this long, and then sends.
-DEFER_MAX_S = 300.0  # If another one is busy, or if the fault is evidently its own, it waits for this long instead.
-RECORD_S = 15.0  # One that is kept from its turn for this long records the alert, which would otherwise be lost.
-REVIEW_S = 60.0  # This often, outdated ledgers are exchanged, and members that others have found faulty are tested.
+PATIENCE_S = 15.0  # A candidate that is kept waiting for this long records its news, and sends it if no keeper replies.
+DEFER_MAX_S = 300.0  # If another one is busy, or if the fault is evidently its own, it sends only after this long.
+REVIEW_S = 60.0  # This often, outdated ledgers are exchanged, and members that are lost or may be faulty are tested.
 RETRY_MIN_S = 30.0  # The pause after a failed run. It doubles with each further one.
 RETRY_MAX_S = 120.0
 
@@ -50,6 +50,7 @@ class Phase(Enum):
     IDLE = auto()
     ASKING = auto()
     TESTING = auto()
+    RECORDED = auto()
     RUNNING = auto()
     SHARING = auto()
 
@@ -80,6 +81,7 @@ class Alerter:
 
     def close(self) -> None:
         self._keepers.close()
+        self._survey.view.close()
 
     def is_due(self, now: float) -> bool:
         """Return True if `advance` has work. That is so at `next_poll` at the latest."""
@@ -93,17 +95,21 @@ class Alerter:
         self._polled_at = now
         self.next_poll = now + POLL_S
         self._members_version = self._node.members_version
-        self._survey.observe(troubles, wall_time, now)
+        if not self._survey.view.update(now, self._keepers.note_change):
+            self.next_poll = now
+            return None
+        self._survey.follow(self.ledger.open)
+        observe(self._survey, troubles, wall_time, now)
         self.outbox.review()
         self._follow_work(now)
         is_blocked = self._phase is Phase.RUNNING or self._deferred_since < inf
-        if is_blocked and now >= self._due_since + self._wait_for_turn_s() + RECORD_S:
+        if is_blocked and now >= self._due_since + self._wait_for_turn_s() + PATIENCE_S:
             self.outbox.record()
         if self._is_waiting(now):
             return None
         request = self._next_phase(now, out)
         self._is_driver_busy = request is not None
-        if self._work_since == inf and not self._survey.is_changing():
+        if self._work_since == inf and not self.outbox.is_changing():
             self.next_poll = now + IDLE_POLL_S
         return request
 
@@ -112,7 +118,7 @@ class Alerter:
 
     def on_result(self, report: Report, has_succeeded: bool, wall_time: float, now: float) -> None:
         self._is_driver_busy = False
-        self._keepers.is_failing = not has_succeeded and report.state is State.OVER
+        self._keepers.is_failing = not has_succeeded and report.message.state is State.OVER
         if has_succeeded:
             self.outbox.mark_sent(report, wall_time)
             self.retry_soon()
@@ -154,10 +160,14 @@ class Alerter:
             case Phase.ASKING if self._is_own_turn(now) and not self._defers(now):
                 self._enter(Phase.TESTING)
                 return self._test_of(self.outbox.members_to_test())
-            case Phase.TESTING if not self._is_rejoining(now) and (report := self.outbox.next_report()):
+            case Phase.TESTING if not self._is_rejoining(now):
+                self._enter(Phase.RECORDED)
+                self.outbox.record()
+                self.outbox.record_ends()
+            case Phase.RECORDED if report := self.outbox.next_report():
                 self._enter(Phase.RUNNING)
                 return report
-            case Phase.TESTING | Phase.RUNNING:
+            case Phase.TESTING | Phase.RECORDED | Phase.RUNNING:
                 self._enter(Phase.SHARING)
                 self._keepers.exchange(now, out)
             case Phase.ASKING | Phase.SHARING:
@@ -169,7 +179,7 @@ class Alerter:
         if self._work_since == inf or now < self._next_attempt or self._is_rejoining(now):
             return False
         if due := self.outbox.due:
-            is_young = now < min(seen.since for seen in due) + SUSPICION_WAIT_S
+            is_young = now < min(seen.since for seen in due) + GATHER_S
             return now >= self._due_since + self._wait_for_turn_s() and not (is_young and self._survey.has_doubts())
         wait_s = 0.0 if self.outbox.has_own_work() else TURN_S + self._wait_for_turn_s()
         return now >= max(self._work_since + wait_s, self._retry_at)
@@ -183,24 +193,24 @@ class Alerter:
         if self._survey.lost:
             return 0.0
         rank = self._keepers.rank()
-        is_last_resort = rank >= KEEPERS or (self._survey.own_causes and len(self._keepers.live_names()) > 1)
+        is_last_resort = rank >= KEEPERS or (self._survey.own_troubles and len(self._keepers.live_names()) > 1)
         return TURN_S * (rank + KEEPERS if is_last_resort else rank)
 
     def _defers(self, now: float) -> bool:
         """Return True if this node leaves the work to others for now, and set the time of its next attempt."""
         keepers = self._keepers
         # Of two candidates, the other one is as likely to blame itself.
-        causes = self._survey.own_causes if len(keepers.candidates()) > 2 else []
-        is_cut_off = any(traits_of(cause).cuts_off for cause in causes) and not keepers.has_reply()
+        troubles = self._survey.own_troubles if len(keepers.candidates) > 2 else []
+        is_cut_off = any(traits_of(one.cause).cuts_off for one in troubles) and not keepers.has_reply()
         if keepers.is_another_busy() or is_cut_off:
             patience_s = DEFER_MAX_S
         elif keepers.is_unanswered() and not self._survey.lost:
-            patience_s = UNANSWERED_WAIT_S
+            patience_s = PATIENCE_S
         else:
             self._deferred_since = inf
             return False
         # A member that works through a backlog is not stuck, so each delivery restarts the wait.
-        deliveries = {(alert.id, alert.reported_at) for alert in self.ledger.alerts.values() if alert.is_sent}
+        deliveries = {(one.id, one.reported_at) for one in self.ledger.incidents.values() if one.revision}
         has_progress = keepers.is_another_busy() and deliveries != self._deliveries
         self._deliveries = deliveries
         self._deferred_since = now if has_progress else min(self._deferred_since, now)
@@ -211,18 +221,20 @@ class Alerter:
         """Keep the ledger current, and look into faults of the network that only other members have found."""
         name = self._node.name
         keepers = self._keepers.live_names()[:KEEPERS]
-        needs_ledger = name in keepers or self._known_keepers in ([], [name])
+        needs_ledger = name in keepers or self.ledger.open or self._known_keepers in ([], [name])
         has_new_keepers = needs_ledger and not set(keepers).issubset(self._known_keepers)
         self._known_keepers = keepers
         is_time = now >= self._next_review
         if is_time:
             self._next_review = now + REVIEW_S + TURN_S * self._keepers.rank()
-        if has_new_keepers or (is_time and self.ledger.open_alerts()):
+        if has_new_keepers or (is_time and self.ledger.open):
             self._keepers.exchange(now, out)
         if is_time and keepers[:1] == [name]:
             hints = self._node.diagnosis.hints
-            reported = self.ledger.reported()
-            if any(hints.suggests_testing(one) and subject(one) not in reported for one in hints.names()):
+            known = {topic.member for topic in self._survey.recorded if topic.aspect in CONTACT}
+            # A failed member is tested only on request, so nothing else would show what becomes of its machine.
+            has_failures = not known.isdisjoint(self._node.departures.failed)
+            if has_failures or any(hints.suggests_testing(one) and one not in known for one in hints.names()):
                 return self._test_of(())
         return None
 

@@ -23,16 +23,16 @@ class Keepers:
     """Runs one exchange with all keepers at a time, and responds to those of other candidates."""
 
     def __init__(self, node: Node, key: str, once: str, ledger: Ledger) -> None:
+        self.candidates: dict[str, bool] = {}  # True for those that are alive, and False for those that have failed.
         self.is_busy = False  # Other candidates do not run the handler while this is True.
-        self.is_failing = False  # Earlier versions take over this member's all-clears only while this is True.
+        self.is_failing = False  # While this is True, others look for the ends of what this member has reported.
         self.unable: set[str] = set()  # These keepers are failing, or have the tag for another handler.
         self.on_merge: Callable[[], None] = lambda: None  # Its changes to the ledger are part of the response.
         self._node = node
         self._key = key
         self._once = once
         self._ledger = ledger
-        self._candidates: list[Member] = []
-        self._members_version = -1
+        self._live_names: list[str] | None = None
         self._asked: list[Member] = []
         self._replies: dict[str, SharedLedger | None] = {}
         self._deadline = -inf
@@ -42,18 +42,18 @@ class Keepers:
     def close(self) -> None:
         self._node.ledger_exchange.responders.pop(self._key, None)
 
-    def candidates(self) -> list[Member]:
-        """Return the candidates that are alive or have failed, in the order of their names."""
-        node = self._node
-        if self._once and node.members_version != self._members_version:
-            self._members_version = node.members_version
-            members = (one for one in (*node.members(), *node.unlisted()) if one.status in ("alive", "failed"))
-            tagged = (member for member in members if has_once_tag(member.meta, self._once))
-            self._candidates = sorted(tagged, key=lambda member: to_bytes(member.name))
-        return self._candidates
+    def note_change(self, name: str, member: Member | None) -> None:
+        before = self.candidates.pop(name, None)
+        if self._once and member and member.status in ("alive", "failed") and has_once_tag(member.meta, self._once):
+            self.candidates[name] = member.status == "alive"
+        if self.candidates.get(name) != before:
+            self._live_names = None
 
     def live_names(self) -> list[str]:
-        return [member.name for member in self.candidates() if member.status == "alive"]
+        """Return the candidates that are alive, in the order of their turns."""
+        if self._live_names is None:
+            self._live_names = sorted(filter(self.candidates.get, self.candidates), key=to_bytes)
+        return self._live_names
 
     def rank(self) -> int:
         live = self.live_names()
@@ -97,7 +97,6 @@ class Keepers:
 
     def _merge(self, shared: SharedLedger) -> None:
         self._ledger.merge(shared.ledger)
-        self._ledger.withdraw_duplicates()
         self.on_merge()
 
     def _shared(self) -> SharedLedger:

@@ -1,211 +1,261 @@
-"""What one handler has to send: new and unsent alerts, all-clears and reminders. alerter.py decides when."""
+"""What one handler has to send: the difference between the picture and what was last told. alerter.py decides when.
+
+A handler without `updates` gets exactly one `begun` and one `over` for each ID. Its news therefore always opens an
+incident, and it is not told of a partial recovery.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
+from itertools import repeat
 from math import inf
 
+from gossipd.core.alerting.descriptions import facts_of
+from gossipd.core.alerting.endings import outcome_of, with_end
+from gossipd.core.alerting.holds import is_held
+from gossipd.core.alerting.incidents import Fact, Incident
 from gossipd.core.alerting.keepers import KEEPERS, Keepers
-from gossipd.core.alerting.ledger import Alert, Ledger, Reported
-from gossipd.core.alerting.recovery import Recovery
-from gossipd.core.alerting.reports import Described, Report, State, describe, services_of
-from gossipd.core.alerting.sightings import QUIET_S, Sighting
-from gossipd.core.alerting.subjects import FAILURE, LOST, Subject, member_topics, subject
+from gossipd.core.alerting.ledger import Ledger, merged_facts
+from gossipd.core.alerting.messages import Message, State
+from gossipd.core.alerting.reports import Report, report_of
+from gossipd.core.alerting.sightings import Sighting, due_news
 from gossipd.core.alerting.survey import Survey
+from gossipd.core.alerting.topics import IMPAIRED, LOST, Topic, means_loss
 from gossipd.model.incidents import GAP_MAX_S
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.trouble_groups import RECENT_S
+from gossipd.model.troubles import TroubleCause, traits_of
 
-BACKLOG_MAX = 3  # More unsent alerts than this become one.
-LAST_RESORT_RETRY_S = 900.0  # A candidate that is no keeper retries another member's alert this rarely.
+LAST_RESORT_RETRY_S = 900.0  # A candidate that is no keeper retries another member's message this rarely.
 ID_BYTES = 8
 
 
+class _Known:
+    """Lasting facts that need not be told again. A guess covers only other guesses."""
+
+    def __init__(self, facts: Iterable[Fact] = ()) -> None:
+        self._topics: set[tuple[Topic, bool]] = set()
+        self.add(facts)
+
+    def add(self, facts: Iterable[Fact]) -> None:
+        self._topics.update((fact.topic, fact.is_guess) for fact in facts if not fact.outcome)
+
+    def covers(self, fact: Fact) -> bool:
+        return (fact.topic, False) in self._topics or (fact.topic, fact.is_guess) in self._topics
+
+
 class Outbox:
-    """Compares the sightings with the ledger. All methods refer to the survey's last observation."""
+    """All methods refer to the survey's last observation."""
 
     def __init__(self, survey: Survey, ledger: Ledger, keepers: Keepers, entropy: Callable[[int], bytes]) -> None:
-        self.after_s = inf  # These two are the settings of the handler.
+        self.after_s = inf  # These three are the settings of the handler.
         self.remind_s = 0.0
-        self.due: list[Sighting] = []  # The subjects that need a new alert.
+        self.updates = False
+        self.due: list[Sighting] = []  # The news that is in no draft yet.
         self._survey = survey
-        self._sightings = survey.sightings
         self._name = survey.node.name
         self._ledger = ledger
         self._keepers = keepers
         self._entropy = entropy
-        self._recovery = Recovery(survey)
-        self._ended: dict[str, set[Subject]] = {}  # By ID, for the alerts that this node may end.
+        self._pending: list[Sighting] = []  # What is news, or will be if it lasts.
+        self._revised: list[Incident] = []  # What this node has to change in the ledger.
+        self._messages: list[Message] = []
         self._tried_at: dict[str, float] = {}  # By ID. A message that is always rejected must not block the others.
-        keepers.on_merge = self._withdraw_lost_contacts
+        keepers.on_merge = self._withdraw_drafts
 
     def review(self) -> None:
-        now = self._survey.now
-        self._withdraw_lost_contacts()
-        self._sightings.set_reported(self._ledger.reported(), now)
-        self.due = self._sightings.due(self.after_s, now)
-        alerts = self._ledger.open_alerts()
-        self._recovery.review(alerts)
-        others = set(self._keepers.live_names()) - self._keepers.unable - {self._name} if alerts else ()
-        self._ended = {
-            alert.id: ended
-            for alert in alerts
-            if (alert.sender not in others or alert.ended_at) and (ended := self._recovery.ended_subjects(alert))
-        }
-        self._tried_at = {alert.id: self._tried_at[alert.id] for alert in alerts if alert.id in self._tried_at}
+        survey = self._survey
+        self._withdraw_drafts()
+        incidents = self._ledger.open
+        survey.follow(incidents)
+        self._pending = self._unexplained(survey.sightings.unrecorded(survey.now))
+        self.due = due_news(self._pending, self.after_s, survey.now)
+        self._revised = self._revisions(has_turn=False)
+        self._tried_at = {one.id: self._tried_at[one.id] for one in incidents if one.id in self._tried_at}
+        messages = (one for one in self._differences() if not is_held(survey, one) and self._may_try(one))
+        self._messages = sorted(messages, key=lambda one: self._tried_at.get(one.incident.id, -inf))
 
     def has_work(self) -> bool:
-        return bool(self.due or self._waiting())
+        return bool(self.due or self._revised or self._messages)
 
     def has_own_work(self) -> bool:
-        return any(alert.sender == self._name for alert in self._waiting())
+        parts = (one for message in self._messages for one in (message.incident, *message.drafts))
+        return self._is_witness([*self._revised, *parts])
+
+    def is_changing(self) -> bool:
+        """Return True if a topic waits for its alert, or for its end."""
+        ending = (seen.is_recorded and seen.episodes.ended is not None for seen in self._survey.sightings)
+        return bool(self._pending) or any(ending)
 
     def members_to_test(self) -> list[str]:
         """Return the members whose recovery should be verified before the next report."""
-        alerts = [] if self.due else [alert for alert in self._waiting() if alert.id in self._ended]
-        return [name for alert in alerts for group in alert.groups for name in group.members]
+        incidents = [] if self.due else self._revised
+        return [fact.topic.member for one in incidents for fact in one.uncleared if fact.outcome]
 
-    def _waiting(self) -> list[Alert]:
-        """Return the recorded alerts that need a run or a change, the most urgent first."""
-        sent = [alert for alert in reversed(self._ledger.open_alerts()) if alert.is_sent]
-        alerts = [*self._ledger.unsent(), *(one for one in sent if one.id in self._ended or self._to_remind(one))]
-        if self._tried_at and self._keepers.rank() >= KEEPERS:
-            # Only keepers show that they are busy, so quick retries of hundreds of others would end in duplicates.
-            recent = {id for id, at in self._tried_at.items() if self._survey.now < at + LAST_RESORT_RETRY_S}
-            alerts = [alert for alert in alerts if alert.sender == self._name or alert.id not in recent]
-        return sorted(alerts, key=lambda alert: self._tried_at.get(alert.id, -inf))
+    def _is_witness(self, incidents: Iterable[Incident]) -> bool:
+        return any(fact.witness == self._name for one in incidents for fact in one.uncleared)
 
-    def _to_remind(self, alert: Alert) -> list[Sighting]:
-        """Return the subjects of a sent alert for which a reminder is due."""
-        if not self.remind_s or self._survey.wall_time < alert.reported_at + self.remind_s:
-            return []
-        lasting = [seen for seen in self._sightings.of(alert.subjects) if seen.ended is None and not seen.is_held]
-        # If a later alert has reported a member's failure, that one has the reminders.
-        elsewhere = self._ledger.reported() - alert.subjects if lasting else ()
-        return [seen for seen in lasting if subject(seen.topic.member, FAILURE) not in elsewhere]
+    def _may_try(self, message: Message) -> bool:
+        """Limit the retries of other candidates than keepers. They do not show that they are busy, so they collide."""
+        is_recent = self._survey.now < self._tried_at.get(message.incident.id, -inf) + LAST_RESORT_RETRY_S
+        return not is_recent or self._keepers.rank() < KEEPERS or self._is_witness([message.incident, *message.drafts])
+
+    # The difference
+
+    def _unexplained(self, sightings: list[Sighting]) -> list[Sighting]:
+        """Leave out the parts of a mass failure, and faulty paths that were recorded from their other end."""
+        recorded = self._survey.recorded
+        other_ends = {Topic(fact.witness, IMPAIRED) for fact in recorded.values() if _may_be_path(fact)}
+        return [seen for seen in sightings if seen.topic not in other_ends and seen.topic.mass not in recorded]
+
+    def _differences(self) -> Iterator[Message]:
+        """Yield the messages that have something to say. All drafts go into one."""
+        drafts = self._ledger.drafts
+        joined = self._incident_for(drafts) if drafts and self.updates else None
+        if joined:
+            yield Message(State.UPDATE, joined, drafts, self._ended(joined, *drafts))
+        elif drafts:
+            yield Message(State.BEGUN, replace(drafts[0], facts=()), drafts, self._ended(*drafts))
+        unsettled = {seen.topic.member for seen in self._pending if seen.is_shown} - {""}
+        elsewhere = _Known()  # Both sides of a split may have told the same.
+        told = (one for one in self._ledger.told if one is not joined)
+        for incident in sorted(told, key=lambda one: any(fact.is_guess for fact in one.lasting)):
+            ended = self._ended(incident)
+            rest = {fact.topic for fact in incident.lasting if not elsewhere.covers(fact)}
+            if ended and not rest:
+                yield Message(State.OVER, incident, (), ended, unsettled)
+            elif ended and self.updates:
+                yield Message(State.UPDATE, incident, (), ended, unsettled)
+            if self._needs_reminder(incident, rest):
+                yield Message(State.REMINDER, incident, (), ended)
+            elsewhere.add(incident.lasting)
+
+    def _ended(self, *incidents: Incident) -> list[Fact]:
+        """Return the recorded ends that have not been told, and still hold."""
+        facts = (fact for one in incidents for fact in one.uncleared or one.facts if fact.outcome)
+        current = (fact for fact in facts if fact.topic not in self._survey.recorded)
+        return [fact._replace(outcome=how) for fact in current if (how := outcome_of(self._survey, fact))]
+
+    def _incident_for(self, drafts: list[Incident]) -> Incident | None:
+        """Return the incident to which news belongs: one about the same member, or else one that is still young."""
+        members = {name for one in drafts for name in one.members}
+        # A node that is alone cannot know which incidents the others have closed while it was not running.
+        known_since = self._survey.wall_time_of(self._survey.started_at) if self._survey.lost else -inf
+        told = [one for one in self._ledger.told if one.reported_at >= known_since]
+        related = [one for one in told if not members.isdisjoint(one.members)]
+        young = [one for one in told if drafts[0].reported_at < one.began + RECENT_S]
+        return next(iter(related + young), None)
+
+    def _needs_reminder(self, incident: Incident, topics: set[Topic]) -> bool:
+        survey = self._survey
+        if not self.remind_s or survey.wall_time < incident.reported_at + self.remind_s:
+            return False
+        return any(seen.is_shown and not seen.shown.is_held for seen in survey.sightings.of(topics))
 
     # Changes of the ledger
 
     def record(self) -> None:
-        """Record an alert for the subjects that are due."""
-        if not self.due:
-            return
-        # An outage names its instances, even those that planned work would keep quiet.
-        out = {seen.topic.service for seen in self.due if seen.topic.aspect == TroubleCause.OUTAGE}
-        unreported = self._sightings.unreported(self._survey.now)
-        named = [seen for seen in unreported if seen.is_held and seen.topic.service in out]
-        subjects = (seen.topic.subject for seen in (*self.due, *named))
-        self._add(subjects, (one.group for one in describe(self._survey, self.due)), int(self._survey.wall_time))
-        self.review()
+        """Record the news as a draft."""
+        if self.due:
+            facts = merged_facts(facts_of(self._survey, self.due))
+            began = min(fact.group.since for fact in facts)
+            self._ledger.put(Incident(self._entropy(ID_BYTES).hex(), began, int(self._survey.wall_time), facts=facts))
+            self.review()
 
-    def _add(self, subjects: Iterable[Subject], groups: Iterable[Reported], due_at: int, ended_at: int = 0) -> None:
-        alert = Alert(self._entropy(ID_BYTES).hex(), self._name, frozenset(subjects), tuple(groups), is_sent=False)
-        self._ledger.add(replace(alert, reported_at=due_at, ended_at=ended_at))
+    def record_ends(self) -> None:
+        """Record all ends that this node can see. It has its turn, and has just tested the members."""
+        self._ledger.put(*map(self._with_remainder, self._revisions(has_turn=True)))
 
-    def mark_sent(self, report: Report, wall_time: float) -> None:
-        self._tried_at.pop(report.alert.id, None)
-        if report.state is State.OVER:
-            self._ledger.end(report.alert, report.alert.subjects)
-        else:
-            self._ledger.put(replace(report.alert, is_sent=True, reported_at=int(wall_time)))
+    def _revisions(self, has_turn: bool) -> list[Incident]:
+        """Return the incidents in which this node has found an end, or an end that did not hold."""
+        survey = self._survey
+        incidents = self._ledger.open
+        others = set(self._keepers.live_names()) - self._keepers.unable - {self._name} if incidents else ()
 
-    def _withdraw_lost_contacts(self) -> None:
-        """Withdraw the unsent alert of a node that was cut off, if it is drained or the others have sent one."""
-        for alert in [] if self._survey.lost else self._ledger.unsent():
-            if any(group.cause != TroubleCause.ISOLATED for group in alert.groups):
-                continue
-            # Only a member that has stayed in touch with the cluster knows that it was the sender that was cut off.
-            is_witness = self._survey.wall_time_of(self._survey.sees_cluster_since) <= alert.groups[0].since
-            if (is_witness and alert.sender != self._name and self._survey.is_drained(alert.sender)) or any(
-                alert.sender in group.members and abs(group.since - alert.groups[0].since) <= GAP_MAX_S
-                for other in self._ledger.open_alerts()
-                if other.is_sent and other.subjects & {subject(alert.sender, FAILURE), subject(alert.sender, LOST)}
-                for group in other.groups
-            ):
-                self._ledger.end(alert, alert.subjects)
+        def revise(fact: Fact, may_resume: bool) -> Fact:
+            if not fact.outcome:
+                may_end = fact.witness not in others or (has_turn and fact.topic.aspect != IMPAIRED)
+                return with_end(survey, fact) if may_end else fact
+            has_resumed = may_resume and not fact.is_cleared and survey.sightings.is_shown(fact.topic)
+            return Fact(fact.topic, fact.group, self._name) if has_resumed else fact
 
-    def _record_ends(self) -> None:
-        """Record when alerts have ended, and take the subjects that are over out of those that have not."""
-        for id, ended in self._ended.items():
-            alert = self._ledger.alerts[id]
-            if ended == alert.subjects:
-                if (ended_at := self._end_of(alert)) != alert.ended_at:
-                    self._ledger.put(replace(alert, ended_at=ended_at))
-            elif alert.is_sent:
-                self._ledger.end(alert, ended)
+        revised = (map(revise, one.facts, repeat(self._may_resume(one))) for one in incidents)
+        pairs = zip(incidents, map(tuple, revised), strict=True)
+        return [replace(one, facts=facts) for one, facts in pairs if facts != one.facts]
 
-    def _end_of(self, alert: Alert) -> int:
-        """Return when the last trouble of an alert ended or, if this process has not seen that, the best estimate."""
-        ends = [seen.ended for seen in self._sightings.of(alert.subjects) if seen.ended is not None]
-        if not ends:
-            return alert.ended_at or int(self._survey.wall_time)
-        if self._survey.wall_time_of(max(ends)) <= alert.ended_at + QUIET_S:
-            return alert.ended_at
-        # The trouble of a member that stops is out of sight from then on, but has ended only with its return.
-        names = (name for group in alert.groups if group.cause != TroubleCause.OUTAGE for name in group.members)
-        members = filter(None, map(self._survey.member, names))
-        return int(self._survey.wall_time_of(max(ends + [member.since for member in members])))
+    def _may_resume(self, incident: Incident) -> bool:
+        """Return True if the ends in an incident are about to be told. A relapse cancels those, and is no news."""
+        if not incident.revision:
+            return True
+        if incident.lasting:
+            return self.updates  # Without updates, an end may stay untold for weeks.
+        return any(fact.ended >= incident.reported_at for fact in incident.facts)
 
-    def _summarize_backlog(self) -> None:
-        backlog = self._ledger.unsent()
-        if len(backlog) > BACKLOG_MAX:
-            for alert in backlog:
-                self._ledger.end(alert, alert.subjects)
-            subjects = (key for alert in backlog for key in alert.subjects)
-            groups = (group for alert in reversed(backlog) for group in alert.groups)
-            ends = [alert.ended_at for alert in backlog]
-            self._add(subjects, groups, backlog[0].reported_at, max(ends) if all(ends) else 0)
+    def _with_remainder(self, incident: Incident) -> Incident:
+        """Add the members that are left of a mass failure that has just ended. They are no news."""
+        survey = self._survey
+        ended = {fact.topic for fact in incident.facts if fact.outcome and fact.topic in survey.recorded}
+        rest = [
+            seen for seen in survey.sightings if seen.is_shown and not seen.is_recorded and seen.topic.mass in ended
+        ]
+        return replace(incident, facts=merged_facts(facts_of(survey, rest), incident.facts))
 
-    # Reports
+    def _withdraw_drafts(self) -> None:
+        """Withdraw what others have told or drafted, and what a member saw only because it was cut off."""
+        ledger = self._ledger
+        told = [fact for one in ledger.told for fact in one.facts] if ledger.drafts else []
+        known = _Known(told)
+        lost = {fact.topic.member: fact for fact in told if fact.topic.aspect == LOST}
+        shortened = []
+        for draft in ledger.drafts:
+            facts = [fact for fact in draft.facts if not known.covers(fact) and not self._is_mistaken(fact, lost)]
+            if len(facts) < len(draft.facts):
+                shortened.append(replace(draft, facts=tuple(facts)))
+            known.add(facts)
+        if shortened:
+            ledger.put(*shortened)
+
+    def _is_mistaken(self, fact: Fact, lost: dict[str, Fact]) -> bool:
+        """Return True for a loss that was seen during a split whose other side has reported it, or need not."""
+        survey, group = self._survey, fact.group
+        if not means_loss(group.cause) or survey.lost or survey.sightings.is_shown(fact.topic):
+            return False
+        if (cut := lost.get(fact.witness)) and cut.group.since - GAP_MAX_S <= group.since <= (cut.ended or inf):
+            return True
+        # Only a member that has stayed in touch with the cluster knows that it was the witness that was cut off.
+        has_stayed = fact.is_guess and survey.wall_time_of(survey.sees_cluster_since) <= group.since
+        return has_stayed and fact.witness != self._name and fact.witness in survey.view.drained
+
+    # Runs
 
     def next_report(self) -> Report | None:
-        """Bring the ledger up to date, and return the most urgent report. The members have just been tested."""
-        self.record()
-        self._record_ends()
-        self._summarize_backlog()
-        self.review()
-        for alert in self._waiting():
-            if report := self._report(alert):
-                self._tried_at[alert.id] = self._survey.now
-                return report
-        return None
-
-    def _report(self, alert: Alert) -> Report | None:
-        is_over = self._ended.get(alert.id, set()) == alert.subjects
-        endings = self._recovery.endings(alert)
-        sightings = self._sightings.of(alert.subjects)
-        if not alert.is_sent:
-            state = State.BEGUN
-            current = [] if is_over else describe(self._survey, sightings)
-            details = {(group.cause, *group.members, *group.services): lines for group, lines in current}
-            groups = [Described(one, details.get((one.cause, *one.members, *one.services), [])) for one in alert.groups]
-        elif is_over:
-            state = State.OVER
-            groups = [Described(ending.group, []) for ending in endings]
-        elif lasting := self._to_remind(alert):
-            state = State.REMINDER
-            groups = describe(self._survey, lasting)
-        else:
+        """Return the most urgent report."""
+        if not self._messages:
             return None
-        rest = [seen for seen in self._sightings.present(self._survey.now) if seen.topic.subject not in alert.subjects]
-        if not is_over:
-            shown = {
-                (group.cause, topic)
-                for group, _ in groups
-                for name in group.members
-                for topic in member_topics(name, group.cause, group.services)
-            }
-            rest = [seen for seen in rest if (seen.trouble.cause, seen.topic) not in shown]
-        services = services_of(self._survey, (name for one in groups for name in one.group.members))
-        available = {name: serving for name in services if (serving := self._survey.serving(name))}
-        quiet_s = max((seen.quiet_s for seen in sightings if seen.is_recurring), default=0.0)
-        others = self._describe_others(rest)
-        return Report(state, alert, groups, endings, is_over, others, available, quiet_s, self._survey.unchecked())
+        self._tried_at[self._messages[0].incident.id] = self._survey.now
+        return report_of(self._survey, self._messages[0])
 
-    def _describe_others(self, sightings: Sequence[Sighting]) -> list[Reported]:
-        """Describe what else is open. Unlike an alert, this text is never stored, so it may mention a pause."""
-        is_paused = self._recovery.is_paused
-        groups = [group for group, _ in describe(self._survey, [seen for seen in sightings if not is_paused(seen)])]
-        for group, _ in describe(self._survey, [seen for seen in sightings if is_paused(seen)]):
-            groups.append(group._replace(reason=f"{group.reason}, but not at the moment"))
-        return groups
+    def mark_sent(self, report: Report, wall_time: float) -> None:
+        """Record the picture that has been told."""
+        message = report.message
+        incident = replace(report.incident, reported_at=int(wall_time))
+        self._tried_at.pop(incident.id, None)
+        if message.state is State.OVER:
+            incident = replace(incident, facts=())
+        elif self.updates and incident.lasting:  # The all-clear needs something to name.
+            cleared = (fact._replace(is_cleared=True) for fact in message.ended)
+            incident = replace(incident, facts=merged_facts(cleared, incident.facts))
+        self._ledger.put(*(replace(draft, facts=()) for draft in message.drafts))
+        if message.state is State.BEGUN:
+            self._ledger.put_told(replace(incident, revision=1))
+        elif message.drafts:  # The time orders the updates from both sides of a split.
+            self._ledger.put(replace(incident, revision=max(incident.revision + 1, int(wall_time))))
+        else:
+            self._ledger.put(incident)
+
+
+def _may_be_path(fact: Fact) -> bool:
+    if fact.topic.aspect != IMPAIRED or fact.group.cause == TroubleCause.OVERLOAD:
+        return False
+    traits = traits_of(fact.group.cause)
+    return traits.may_be_load or traits.prevents_joining

@@ -1,140 +1,174 @@
-"""Describes sightings as groups of troubles, and collects what the text of one run needs."""
+"""Collects what the text of one run needs. A report does not refer to the node, so a thread can word it."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from enum import StrEnum
-from functools import cached_property
-from typing import NamedTuple
 
-from gossipd.core.alerting.ledger import Alert, Reported
-from gossipd.core.alerting.recovery import Ending
+from gossipd.core.alerting.descriptions import Described, describe, recorded_groups, services_of
+from gossipd.core.alerting.holds import Affected, silenced
+from gossipd.core.alerting.incidents import Fact, Incident, Outcome, Reported
+from gossipd.core.alerting.ledger import merged_facts
+from gossipd.core.alerting.messages import Message, State
 from gossipd.core.alerting.sightings import Sighting
-from gossipd.core.alerting.survey import LOST_MAX, Survey
-from gossipd.core.diagnosis.rules.troubles import explain
-from gossipd.core.serf.tags import decode_tags, service_names
-from gossipd.core.swim.causes import Cause
-from gossipd.model.advice import Advice, advice_text, advise, command
-from gossipd.model.trouble_groups import TroubleGroup, group_troubles
-from gossipd.model.troubles import Trouble, TroubleCause, details_advice, first_few, traits_of
-
-_RECURS = "; this keeps happening"
-_OBSERVER = re.compile(r"\bthis (node|machine)\b")
-
-
-class State(StrEnum):
-    """The values of `state` in an ALERT of docs/json.md."""
-
-    BEGUN = "begun"
-    REMINDER = "reminder"
-    OVER = "over"
-
-
-class Described(NamedTuple):
-    """A group, with further lines such as advice."""
-
-    group: Reported
-    details: list[str]
+from gossipd.core.alerting.survey import Survey
+from gossipd.core.alerting.topics import LOST, OUTAGE, Topic
+from gossipd.model.services.tags import ServiceState, is_response
+from gossipd.model.stops import StopKind
+from gossipd.model.troubles import first_few
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
     """What one run of the script says."""
 
-    state: State
-    alert: Alert
-    groups: list[Described]
-    endings: Sequence[Ending] = ()  # The troubles of the alert that are over by now.
-    is_over: bool = False  # All of them are.
+    message: Message
+    incident: Incident  # With the news.
+    node: str
+    groups: list[Described]  # What lasts and what is news, the most telling first.
+    resolved: Sequence[Reported] = ()
     others: Sequence[Reported] = ()  # What is wrong besides.
+    is_clear: bool = False  # Nothing of the incident is open, not even in another one.
     available: Mapping[str, list[str]] = field(default_factory=dict)  # Where the members' services are still up.
     quiet_s: float = 0.0  # For a recurring trouble, how long the all-clear will wait.
-    unchecked: Sequence[str] = ()  # The services whose traffic goes to members whose daemons are stopped.
+    unchecked: Collection[str] = ()  # The services whose traffic goes to members whose daemons are stopped.
+    paused: Collection[str] = ()  # Those that are available at the moment, although their outage is not over.
+    metadata: Mapping[str, bytes] = field(default_factory=dict)  # That of all members, to compare their tags.
+    departed: Collection[str] = ()
 
 
-@dataclass
-class _Member:
-    name: str
-    status: str
-    since: float
-    meta: bytes
-
-    @cached_property
-    def tags(self) -> Mapping[str, str]:
-        return decode_tags(self.meta)
-
-
-def describe(survey: Survey, sightings: Sequence[Sighting]) -> list[Described]:
-    """Group the troubles of these sightings as `gossipctl status` does, without the members that they do not name."""
-    if not sightings:
-        return []
-    by_trouble: dict[object, list[Sighting]] = {}
-    for seen in sightings:
-        one = seen.trouble
-        identity = one.cause, one.members[0], one.services, one.reason  # Hashing all members would take long.
-        by_trouble.setdefault(identity, []).append(seen)
-    troubles = [_narrowed(survey, same) for same in by_trouble.values()]
-    members = [_Member(one.name, one.status, one.since, one.meta) for one in survey.node.members()]
-    return [_described(survey, group) for group in group_troubles(troubles, members, survey.now)]
-
-
-def services_of(survey: Survey, names: Iterable[str]) -> list[str]:
-    members = filter(None, map(survey.member, names))
-    return sorted({service for member in members for service in service_names(member.meta)})
-
-
-def with_observer(text: str, name: str) -> str:
-    """Return a reason or advice with `name` in place of "this node" and "this machine"."""
-    return _OBSERVER.sub(lambda _: name, text)
-
-
-def _narrowed(survey: Survey, sightings: Sequence[Sighting]) -> Trouble:
-    """Return the part of one trouble that these sightings stand for."""
-    trouble = sightings[0].trouble
-    names = {seen.topic.member for seen in sightings}
-    if "" not in names and names != set(trouble.members):
-        trouble = replace(trouble, members=tuple(sorted(names)))
-        if trouble.cause is TroubleCause.SPLIT and len(names) == 1 and (member := survey.member(trouble.members[0])):
-            trouble = explain(member, Cause.NO_RESPONSE, member.since)
-        elif trouble.advice_member and trouble.advice_member not in names:
-            trouble = replace(trouble, advice_parts=details_advice(min(names)), advice_member=min(names))
-    if trouble.cause is TroubleCause.ISOLATED and survey.node.name not in names:
-        trouble = _lost_contact(survey, trouble)
-    suffix = _RECURS if any(seen.is_recurring for seen in sightings) else ""
-    plural = trouble.plural_reason or trouble.reason
-    since = min(trouble.since, *(seen.since for seen in sightings))
-    return replace(trouble, since=since, reason=trouble.reason + suffix, plural_reason=plural + suffix)
-
-
-def _lost_contact(survey: Survey, trouble: Trouble) -> Trouble:
-    own = survey.node.name
-    lost = survey.lost if len(survey.lost) > LOST_MAX else trouble.members
-    names = " and ".join(lost) if len(lost) == 2 else first_few(lost)
-    they = f"{names} is" if len(lost) == 1 else "they are"
-    reason = f"{own} has lost contact with {names}; either {they} down or {own} is cut off"
-    advice = advise(f"check the power and the network of {names}; on {own}, run:", command("gossipctl status"))
-    services = tuple(name for name in services_of(survey, lost) if not survey.serving(name))
-    return Trouble(trouble.cause, trouble.members, trouble.since, reason, advice, services=services)
-
-
-def _described(survey: Survey, group: TroubleGroup[Trouble]) -> Described:
-    own = survey.node.name
-    # A member words its own faults. Clocks are compared by the observer.
-    is_members_text = traits_of(group.cause).is_local_fault and group.cause != TroubleCause.CLOCK
-    reason = with_observer(group.reason, first_few(group.members) if is_members_text else own)
-    services = sorted({name for trouble in (*group.troubles, *group.outages) for name in trouble.services})
-    lines = [tag.describe(len(group.members)) for tag in group.shared_tags]
-    lines += [with_observer(line, own) for line in group.own_reasons()]
-    lines += [group.describe_outages(), *(_advice_line(advice, own) for advice in group.advice)]
-    reported = Reported(group.cause, group.members, services, int(survey.wall_time_of(group.since)), reason)
-    return Described(reported, [*filter(None, lines)])
-
-
-def _advice_line(advice: Advice, own: str) -> str:
-    if advice[0].text == "run:":
-        advice = advise(f"on {own}, run:", *advice[1:])
-    return advice_text(
-        part if part.is_command else part._replace(text=with_observer(part.text, own)) for part in advice
+def report_of(survey: Survey, message: Message) -> Report:
+    news = merged_facts(*(draft.facts for draft in reversed(message.drafts)))
+    began = min(one.began for one in (message.incident, *message.drafts))
+    incident = replace(message.incident, began=began, facts=merged_facts(news, message.incident.facts))
+    groups = [] if message.state is State.OVER else _groups(survey, incident, news)
+    others = _others(survey, incident, {topic for one in groups for topic in one.topics})
+    services = services_of(survey, (name for one in groups for name in one.group.members))
+    episodes = (seen.episodes for seen in survey.sightings.of(fact.topic for fact in incident.lasting))
+    down = {name for group in (*(one.group for one in groups), *others) for name in group.services_down}
+    is_seen_here = any(survey.sightings.is_shown(fact.topic) for fact in news)
+    outages = survey.sightings.of({Topic("", OUTAGE, name) for name in down} - {fact.topic for fact in news})
+    return Report(
+        message,
+        incident,
+        news[0].witness if news and not is_seen_here else survey.node.name,
+        groups,
+        _resolved(survey, message.ended),
+        others,
+        is_clear=_is_clear(survey, incident),
+        available={name: sorted(serving) for name in services if (serving := survey.serving(name))},
+        quiet_s=max((one.quiet_s for one in episodes if one.is_recurring), default=0.0),
+        unchecked={name for name in down if _is_unchecked(survey, name)},
+        paused={seen.topic.service for seen in outages if seen.episodes.ended is not None},
+        metadata={member.name: member.meta for member in survey.node.members()},
+        departed=frozenset(survey.view.departed),
     )
+
+
+def _is_clear(survey: Survey, incident: Incident) -> bool:
+    """Return False if a topic lasts under another ID, or if a member has had a new trouble since."""
+    topics = {fact.topic for fact in incident.facts}
+    later = (topic.member for topic, fact in survey.recorded.items() if fact.group.since >= incident.began)
+    is_open = any(topic in survey.recorded or survey.sightings.is_shown(topic) for topic in topics)
+    return not is_open and incident.members.isdisjoint(later)
+
+
+def _groups(survey: Survey, incident: Incident, news: Sequence[Fact]) -> list[Described]:
+    """Describe what lasts in the present words, and the news that this node does not see in the recorded ones."""
+    new = {fact.topic for fact in news}
+    began = {fact.topic: fact.group.since for fact in incident.lasting}
+    current = (seen for seen in survey.sightings.of(began) if _is_current(survey, seen))
+    present = [seen for seen in current if seen.topic in new or (seen.is_shown and not seen.shown.is_held)]
+    groups = [
+        # A restart must not make a trouble younger.
+        one._replace(group=one.group._replace(since=min(began.get(topic, one.group.since) for topic in one.topics)))
+        for one in describe(survey, present)
+    ]
+    described = {topic for one in groups for topic in one.topics}
+    groups += recorded_groups(fact for fact in news if fact.topic not in described)
+    for group, details, _ in groups:
+        details += _drained_instances(survey, group)
+
+    def rank(one: Described) -> tuple[bool, ...]:
+        is_old = new.isdisjoint(one.topics)
+        is_past = described.isdisjoint(one.topics)
+        return is_old, is_past, not one.group.services_down, _may_be_consequence(survey, one.group)
+
+    return sorted(groups, key=rank)
+
+
+def _is_current(survey: Survey, seen: Sighting) -> bool:
+    """Return True for a topic that is shown, or is in a pause that may not be its end."""
+    is_expected = seen.episodes.is_lasting or (seen.is_recorded and seen.episodes.is_recurring)
+    return seen.is_shown or (is_expected and bool(seen.members) and not seen.episodes.is_over(survey.now))
+
+
+def _may_be_consequence(survey: Survey, group: Reported) -> bool:
+    """Return True if a service still runs and responds with an error, as one does whose database is down."""
+    announced = survey.view.catalog.announced_by(group.members[0])
+    return any(said.service in group.services and is_response(said.reason) for said in announced)
+
+
+def _drained_instances(survey: Survey, group: Reported) -> list[str]:
+    """Return a line for each unavailable service with drained instances that the group does not name."""
+    lines = []
+    for service in group.services_down:
+        drained = survey.view.catalog.live(service, ServiceState.DRAINED)
+        if drained and not survey.serving(service) and (names := sorted(drained.keys() - set(group.members))):
+            which = "" if names[0] in survey.view.drained else f" {service}"
+            remedy = f"to use it again, on {names[0]}, run: gossipctl undrain{which}"
+            lines.append(f"{service} is drained on {first_few(names)}; {remedy}")
+    return lines
+
+
+def _others(survey: Survey, incident: Incident, described: set[Topic]) -> list[Reported]:
+    """Describe all that is open besides, each group with a remark if it needs no action now."""
+    rest = [seen for seen in survey.sightings if seen.topic not in described and _is_current(survey, seen)]
+    by_remark: dict[str, list[Sighting]] = {}
+    for seen in rest:
+        by_remark.setdefault(_remark(survey, seen), []).append(seen)
+    groups = [
+        one.group._replace(reason=one.group.reason + remark)
+        for remark in sorted(by_remark)
+        for one in describe(survey, by_remark[remark])
+    ]
+    # What has neither ended nor shows now is mentioned too, unless the loss of its member explains that.
+    mentioned = described.union(seen.topic for seen in rest)
+    unseen = (fact for fact in incident.lasting if mentioned.isdisjoint([fact.topic, Topic(fact.topic.member, LOST)]))
+    hidden = (fact for fact in unseen for seen in survey.sightings.of([fact.topic]) if seen.episodes.ended is None)
+    return groups + [_as_past(survey, one) for one in recorded_groups(hidden)]
+
+
+def _as_past(survey: Survey, recorded: Described) -> Reported:
+    is_taken_out = all(survey.view.is_taken_out(topic.member, topic.service) for topic in recorded.topics)
+    state = "drained or stopped" if is_taken_out else "no recovery seen yet"
+    return recorded.group._replace(reason=f"{state} (was: {recorded.group.reason})")
+
+
+def _remark(survey: Survey, seen: Sighting) -> str:
+    if seen.is_recorded and seen.episodes.ended is not None:
+        return ", but not at the moment"
+    if not seen.shown.is_held:
+        return ""
+    affected = Affected(seen.topic.aspect, seen.topic.service, dict(seen.shown.troubles))
+    return " (silenced)" if set(silenced(survey, affected)).issuperset(seen.members) else ""
+
+
+def _resolved(survey: Survey, ended: Sequence[Fact]) -> list[Reported]:
+    """Return groups that name only what is over. An outage that ends by itself names the members that serve now."""
+    groups = []
+    for group, _, topics in recorded_groups(fact for fact in ended if fact.outcome is not Outcome.REPLACED):
+        if all(topic.is_outage for topic in topics):
+            serving = sorted({name for topic in topics for name in survey.serving(topic.service)})
+            group = group._replace(cause=OUTAGE, members=tuple(serving), unnamed=0) if serving else group
+        elif any(topic.is_mass for topic in topics):
+            troubled = {topic.member for topic in survey.recorded}
+            group = group._replace(members=tuple(name for name in group.members if name not in troubled))
+        groups.append(group)
+    return groups
+
+
+def _is_unchecked(survey: Survey, service: str) -> bool:
+    catalog = survey.view.catalog
+    kept = map(catalog.member, catalog.used(service).kept) if service in catalog else ()
+    return any(member and member.stop == StopKind.DAEMON for member in kept)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from gossipd.config.handlers import AFTER_S
 from gossipd.core.events import Event, MemberEvent
+from gossipd.core.services.recurrence import Recurrence
 from gossipd.core.services.troubles import Explanation, has_left, service_troubles
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
@@ -35,10 +37,12 @@ class ServiceTroubles:
         self._since: dict[tuple[str, ServiceState], dict[str, float]] = {}  # By service and state, then by member.
         self._event_times: dict[str, float] = {}  # By member, for the events since the troubles were last read.
         self._outage_since: dict[str, float] = {}  # By service, for those of which no instance is up.
+        self._recurrence = Recurrence(AFTER_S)
         engine.add_listener(self._note_event)
+        engine.node.serf.roster.member_listeners.append(self._note_change)
 
     def troubles(self) -> list[Trouble]:
-        """Return the current troubles. The caller must not change the list."""
+        """Return the current troubles."""
         if self._catalog.get().is_empty and not any(map(services_of, self._engine.node.departures)):
             self._inputs = None
             self._since = {}
@@ -56,7 +60,7 @@ class ServiceTroubles:
             self._inputs = inputs
         # An event may arrive after its change has been seen here, and must not date the member's next change.
         self._event_times = {}
-        return self._troubles
+        return self._troubles + self._recurrence.troubles(self._engine.clock())
 
     def _catalog_with_unlisted(self) -> Catalog[Member]:
         """Return the catalog, with the members that are not listed yet after a restart if they may show an outage."""
@@ -66,6 +70,9 @@ class ServiceTroubles:
         if all(catalog.up(said.service) for member in unlisted for said in services_of(member)):
             return catalog
         return Catalog([*node.members(), *unlisted], services_of)
+
+    def _note_change(self, name: str) -> None:
+        self._recurrence.note_change(name, self._engine.node.member(name), self._engine.clock())
 
     def _note_event(self, event: Event) -> None:
         """Record when members with services change, since the troubles may not be read for several seconds."""

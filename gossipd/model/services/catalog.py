@@ -302,6 +302,9 @@ class Catalog(Generic[M]):
     def member(self, name: str) -> M | None:
         return self._members.get(name)
 
+    def announced_by(self, name: str) -> tuple[Announcement, ...]:
+        return self._announced.get(name, ())
+
     def instances_on(self, name: str) -> list[Instance[M]]:
         """Return those of the `instances` of all services that a known member has."""
         member = self._members[name]
@@ -330,6 +333,10 @@ class Catalog(Generic[M]):
     def up(self, service: str) -> Collection[str]:
         """Return the names of the live members on which a service is up."""
         return self._services[service].up if service in self._services else ()
+
+    def live(self, service: str, state: ServiceState) -> Mapping[str, Announcement]:
+        """Return the instances of live members that are up, down or drained, by member."""
+        return self._services[service].live[state] if service in self._services else {}
 
     def used(self, service: str) -> Used:
         """Return the used instances of an announced service."""

@@ -147,6 +147,11 @@ def describe_reason(reason: str) -> str:
     return _DESCRIPTIONS.get(reason, reason)
 
 
+def is_response(reason: str) -> bool:
+    """Return True if the reason of an instance that is down is an error with which the service has responded."""
+    return reason.startswith("http-")
+
+
 def published_tags(tags: Mapping[str, str], managed: Mapping[str, str]) -> dict[str, str]:
     """Return the tags that members see: those of the user, then the daemon's `managed` ones, with drains applied."""
     published = {**tags, **managed}

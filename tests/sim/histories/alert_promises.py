@@ -9,8 +9,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from math import inf
 
+from gossipd.core.serf.tags import decode_tags
 from tests.sim.histories.model import REBOOT_TIMEOUT_S, SERVICES, Machine
-from tests.sim.histories.promises import SPREAD_S, Promises
+from tests.sim.histories.promises import SAVE_S, SPREAD_S, Promises
 
 AFTER_S = 30.0
 DUE_S = AFTER_S + 45.0  # The same limit holds for one machine and for all but one.
@@ -19,6 +20,7 @@ REBOOT_S = 600.0
 KEEPERS = 5
 NOTICE_S = 15.0  # An all-clear cannot know of a relapse that is this recent.
 SLOW_NOTICE_S = 60.0  # After a failure, gossip may miss a member.
+RECOVERY_S = 720.0  # This includes the longest wait for a relapse.
 
 
 @dataclass
@@ -31,20 +33,28 @@ class Mail:
 
     @property
     def facts(self):
+        return self.named_in("groups")
+
+    @property
+    def resolved(self):
+        return self.named_in("groups" if self.document["state"] == "over" else "resolved")
+
+    def named_in(self, key):
         facts = set()
-        for group in self.document["groups"]:
+        for group in self.document[key]:
             kind = "instance" if group["cause"] in ("service", "outage") else "member"
             facts |= {(kind, name) for name in group["members"]}
             facts |= {("outage", name) for name in group["services"] if group["cause"] != "service"}
         return facts
 
 
-@dataclass
+@dataclass(eq=False)
 class Episode:
     fact: tuple[str, str]
     began: float
-    observers: set[Machine]  # Those that can see it, and have run ever since.
-    due_at: float
+    due_at: dict[Machine, float] = field(default_factory=dict)  # For each member that can see it.
+    is_owed: bool = False
+    unseen_s: float = 0.0  # How long it has lasted while members ran that could not see it.
     present: set[Machine] = field(default_factory=set)  # Those that ran while it became due.
 
 
@@ -52,13 +62,14 @@ class AlertPromises(Promises):
     def __init__(self, world, model, processes):
         super().__init__(world, model, processes)
         self.broken = ()
-        self.silent_until = -inf
+        self.has_updates = False
+        self.silences = []  # The member, the service and the end of each.
         self.mails = []
         self._well_at = {}
+        self._unserved_at = {}  # When each service last had no instance, or only one member ran.
         self._first_left = {}
         self._episodes = {}
-        self._owed = []
-        self._in_touch = set()
+        self._long = {}  # The keys are the episodes that have lasted long enough for an alert.
         self._disturbed_at = -inf  # The last time with a partition, packet loss or a frozen process.
         self._broken_at = -inf
         self._changes = -1  # The first step creates the cluster.
@@ -67,8 +78,8 @@ class AlertPromises(Promises):
         model = self._model
         return bool(model.cut_off or model.is_lossy or any(one.is_paused for one in model.machines.values()))
 
-    def _sent(self, state):
-        return [mail for mail in self.mails if mail.document["state"] == state]
+    def _sent(self, *states):
+        return [mail for mail in self.mails if mail.document["state"] in states]
 
     def deliver(self, sender, document):
         """Return the mail, or None if the channel does not take it."""
@@ -76,7 +87,7 @@ class AlertPromises(Promises):
             return None
         mail = Mail(self._world.now, sender, document, self.audience(sender, must_stay=False))
         self.mails.append(mail)
-        if document["state"] == "over":
+        if document["state"] in ("over", "update"):
             self._check_all_clear(mail)
         return mail
 
@@ -94,16 +105,22 @@ class AlertPromises(Promises):
         model, summary = self._model, mail.document["summary"]
         ids = {one.document["id"] for one in self._sent("begun")}
         self._expect("6 follows its alert", mail.document["id"] in ids, f"{summary!r} has no alert")
+        if summary.startswith("All clear"):
+            same = (one for one in self._sent("begun") if one.document["id"] == mail.document["id"])
+            outages = {fact for one in same for fact in one.facts if fact[0] == "outage"}
+            self._expect("6 nothing open", not outages & mail.named_in("open"), f"{summary!r} has {outages}")
         is_slow = max([self._disturbed_at, *model.faults]) > mail.at - 2 * SLOW_NOTICE_S
         left = (name for name in model.ever_left if self._first_left.get(name, inf) < mail.at - REBOOT_S + NOTICE_S)
         removed = {*left, *model.forgotten_at, *model.displaced}
-        for kind, name in sorted(mail.facts):
+        for kind, name in sorted(mail.resolved):
             notice_s = SLOW_NOTICE_S if is_slow and kind != "member" else NOTICE_S
             is_true = self._well_at.get((kind, name), -inf) >= mail.at - notice_s
             if kind == "outage":
                 is_removal = removed and "been removed" in mail.document["text"]
             else:
-                is_removal = name in removed and " no longer " in mail.document["text"]
+                is_removal = name in removed and any(
+                    word in mail.document["text"] for word in (" no longer ", " removed")
+                )
             self._expect("6 true", is_true or is_removal, f"{mail.sender.name} sends {summary!r} for {kind} {name}")
 
     # 7 and 8. An alert is delivered, and in time whatever the size of the outage
@@ -120,7 +137,7 @@ class AlertPromises(Promises):
         if self._is_disturbed():
             self._disturbed_at = self._world.now
         for episode in self._episodes.values():
-            episode.observers &= set(self._model.running())
+            episode.due_at = {one: at for one, at in episode.due_at.items() if one.is_up or episode.is_owed}
 
     def check_continuously(self):
         model, now = self._model, self._world.now
@@ -138,63 +155,107 @@ class AlertPromises(Promises):
             providers = [one for one in model.machines.values() if one.service == service]
             if providers and not any(one.serves or one.is_paused for one in providers):
                 wrong["outage", service] = providers
-        self._episodes = {fact: self._episodes.get(fact) or self._begin(fact, who) for fact, who in wrong.items()}
+        self._episodes = {fact: self._episodes.get(fact) or Episode(fact, now) for fact in wrong}
         for fact, episode in self._episodes.items():
-            self._follow(episode, wrong[fact])
-        self._in_touch = {pair for pair, since in self._links.items() if now >= since + SPREAD_S}
+            if not episode.is_owed:
+                self._follow(episode, wrong[fact])
+        self._check_outages_end()
 
-    def _begin(self, fact, machines):
-        now = self._world.now
-        steady = [
-            one for one in machines if fact[0] != "member" or (one.witnesses and now >= one.changed_at + SPREAD_S)
-        ]
-        observers = [one for one in self._model.running() if any((one, other) in self._in_touch for other in steady)]
-        joined_at = max([*self._links.values(), *self._model.faults], default=now)
-        is_starting = fact[0] == "instance" and now < joined_at + NOTICE_S
-        due_at = now + DUE_S + (STARTUP_S if is_starting else 0)
-        if fact[0] == "member" and machines[0].stop == "reboot":
-            due_at += REBOOT_TIMEOUT_S
-        return Episode(fact, now, set(observers), due_at)
+    def _check_outages_end(self):
+        """Demand that a handler with updates learns of the end of an outage, whatever else is still broken."""
+        now, running = self._world.now, self._model.running()
+        for service in SERVICES:
+            if len(running) < 2 or not any(one.serves and one.service == service for one in running):
+                self._unserved_at[service] = now
+            changes = [self._disturbed_at, self._broken_at, *(one.started_at for one in running)]
+            if self.has_updates and now > max(self._unserved_at.get(service, 0), *changes) + RECOVERY_S:
+                fact = "outage", service
+                last = next((one for one in reversed(self.mails) if fact in one.facts | one.resolved), None)
+                if last and last.sender in running and last.is_recorded:
+                    self._expect("7 outage ends", fact in last.resolved, f"{last.document['summary']!r} stays open")
+
+    def _can_see(self, observer, fact, machines):
+        """Return True if a member has the machines' last tags, and reaches those that run."""
+        node = self._processes[observer.name].node
+        known = {one: member for one in machines if (member := node.member(one.name))}
+        for one, member in known.items():
+            if one.is_up and one is not observer and (observer, one) not in self._links:
+                return False
+            if (decode_tags(member.meta).get("drain") == "yes") != one.is_drained:
+                return False
+            if fact[0] == "member" and member.status == "left" and member.stop != "reboot":
+                return False  # Promise 1 says when a departure may be taken for an earlier one.
+        return bool(known)
+
+    def _is_silenced(self, fact, machines):
+        scopes = {(member, service) for member, service, end in self.silences if self._world.now < end + NOTICE_S}
+        service = "" if fact[0] == "member" else machines[0].service
+        # A member's silence covers its report that it has lost all others.
+        alone = [one.name for one in self._model.running() if all(one not in pair for pair in self._links)]
+        names = ["", *alone, *(one.name for one in machines)]
+        return any((name, which) in scopes for name in names for which in ("", service))
+
+    def _due_at(self, observer, episode, machines):
+        """Return when a member that begins to see a trouble now must have reported it."""
+        now, machine = self._world.now, machines[0]
+        if episode.fact[0] == "member":
+            return now + DUE_S + (REBOOT_TIMEOUT_S if machine.stop == "reboot" else 0)
+        joined_at = self._links.get((observer, machine), max(machine.started_at, machine.moved_at))
+        is_starting = episode.fact[0] == "instance" and now < max([joined_at, *self._model.faults]) + NOTICE_S
+        return now + (STARTUP_S + DUE_S - AFTER_S if is_starting else DUE_S)
 
     def _follow(self, episode, machines):
-        model, now = self._model, self._world.now
-        if episode.due_at == inf:
-            return
-        episode.present.update(model.running())
-        if now < max(episode.due_at, self.silent_until + NOTICE_S):
-            return
-        episode.due_at = inf
-        is_removed = any(one.name in model.displaced or one.name in model.forgotten_at for one in machines)
-        if is_removed or not episode.observers:
-            self._excuse("7 delivered", "no member has watched it throughout")
-        elif self._lossy_at >= episode.began or (episode.fact[0] != "member" and self._disturbed_at >= episode.began):
-            self._excuse("7 delivered", "the network has hidden it")
-        else:
-            self._owed.append(episode)
-            if self._broken_at < episode.began - 2 * DUE_S:
-                self._expect(
-                    "8 in time", self._is_told(episode), f"{episode.fact} since {episode.began:.0f} s has no alert"
-                )
+        """Demand an alert as soon as any one member has been able to see a trouble for long enough."""
+        now = self._world.now
+        running = [] if self._is_silenced(episode.fact, machines) else self._model.running()
+        episode.present.update(running)
+        episode.due_at = {
+            one: episode.due_at.get(one) or self._due_at(one, episode, machines)
+            for one in running
+            if self._can_see(one, episode.fact, machines)
+        }
+        episode.is_owed = any(now >= due_at for due_at in episode.due_at.values())
+        episode.unseen_s += SAVE_S if running and not episode.due_at else 0
+        if episode.is_owed or episode.unseen_s >= DUE_S:
+            self._long[episode] = None
+        if episode.is_owed and max(self._broken_at, self._lossy_at) < episode.began - 2 * DUE_S:
+            self._expect(
+                "8 in time", self._is_told(episode), f"{episode.fact} since {episode.began:.0f} s has no alert"
+            )
 
     def _is_told(self, episode):
-        """Return True if an alert names the fact, and had no all-clear before it began."""
-        cleared = {mail.document["id"] for mail in self._sent("over") if mail.at < episode.began + SPREAD_S}
-        told = {fact for mail in self._sent("begun") if mail.document["id"] not in cleared for fact in mail.facts}
-        kind, name = episode.fact
-        if kind == "instance" and {("member", name), ("outage", self._model.machines[name].service)} <= told:
-            return True  # An open alert says that the service is out because of this machine.
-        return episode.fact in told
+        """Return True if a message names the fact, and no other one has ended it before it began."""
+        told = {}
+        for mail in self.mails:
+            facts = told.setdefault(mail.document["id"], set())
+            is_earlier = mail.at < episode.began + SPREAD_S
+            if mail.document["state"] != "over":
+                facts -= mail.resolved if is_earlier and self.has_updates else set()
+                facts |= mail.facts
+            elif is_earlier:
+                facts.clear()
+        return any(episode.fact in facts for facts in told.values())
+
+    def _is_told_from_other_side(self, episode):
+        names = (one.name for one in episode.due_at)
+        is_split = self._disturbed_at >= episode.began
+        return is_split and all(self._is_told(Episode(("member", name), episode.began)) for name in names)
 
     def _is_cleared_later(self, mail):
-        return mail.facts <= {fact for over in self._sent("over") if over.at > mail.at for fact in over.facts}
+        return mail.facts <= {fact for one in self._sent("over", "update") if one.at > mail.at for fact in one.resolved}
 
     def check_after_calm(self):
         running = set(self._model.running())
-        for episode in self._owed:
-            if self._is_told(episode) or episode.present <= running:
-                self._expect("7 delivered", self._is_told(episode), f"{episode.fact} at {episode.began:.0f} s is lost")
-            else:
+        for episode in self._long:
+            is_told = self._is_told(episode)
+            if not episode.is_owed:
+                self._excuse("7 delivered", "no member could see it")
+            elif not is_told and not episode.present <= running:
                 self._excuse("7 delivered", "its record was lost")
+            elif not is_told and self._is_told_from_other_side(episode):
+                self._excuse("7 delivered", "the other side has reported the split")
+            else:
+                self._expect("7 delivered", is_told, f"{episode.fact} at {episode.began:.0f} s is lost")
         cleared = {mail.document["id"] for mail in self._sent("over")}
         for mail in self._sent("begun"):
             if mail.document["id"] not in cleared and len(running) == 1 < len(self._model.machines):
@@ -212,7 +273,7 @@ class AlertPromises(Promises):
     # 9. The number of alerts
 
     def count_step(self, step):
-        if step.split()[0] not in ("wait", "mail", "calm", "heal", "restart"):
+        if step.split()[0] not in ("wait", "mail", "updates", "calm", "heal", "restart"):
             self._changes += 2 if step.split()[0] in ("flap", "reboot") else 1  # An outage may precede the timeout.
 
     def _check_number(self):
@@ -222,6 +283,12 @@ class AlertPromises(Promises):
         if self._lossy_at > -inf:
             parts = len(self._model.machines)  # Each path is a trouble of its own.
         self._expect("9 number", len(alerts) <= parts * self._changes, f"the alerts are {[*alerts.values()]}")
+        updates = [mail.document["summary"] for mail in self._sent("update")]
+        self._expect(
+            "9 updates",
+            len(updates) <= (2 * parts * self._changes if self.has_updates else 0),
+            f"the updates are {updates}",
+        )
         first = {}
         for mail in (*self._sent("begun"), *self._sent("over")):
             earlier = first.setdefault((mail.document["id"], mail.document["state"]), mail)
@@ -238,7 +305,7 @@ class AlertPromises(Promises):
         """Check that a service that fails this often in the block causes at least one alert, and at most two."""
         fact, began = ("instance", machine.name), self._world.now
         yield
-        if max(self._disturbed_at, self._broken_at, *self._model.faults) < began - DUE_S:
-            count = sum(fact in mail.facts and mail.at > began for mail in self._sent("begun"))
-            is_told = episodes <= 5 or self._is_told(Episode(fact, began, set(), inf))
+        if not self.silences and max(self._disturbed_at, self._broken_at, *self._model.faults) < began - DUE_S:
+            count = sum(fact in mail.facts and mail.at > began for mail in self._sent("begun", "update"))
+            is_told = episodes <= 5 or self._is_told(Episode(fact, began))
             self._expect("9 recurring", count <= 2 and is_told, f"{episodes} failures cause {count} alerts")

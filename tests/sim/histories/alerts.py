@@ -26,6 +26,7 @@ class Channel:
     def __init__(self, world, machine, process, promises, remind_s):
         self.alerter = Alerter(process.node, "mail-1", "mail", world.rng.randbytes, world.now)
         self.alerter.outbox.after_s, self.alerter.outbox.remind_s = AFTER_S, remind_s
+        self.alerter.outbox.updates = promises.has_updates
         self._world, self._machine, self._process, self._promises = world, machine, process, promises
         self._host = world.hosts[machine.name]
         self._test = self._report = self._mail = None
@@ -83,13 +84,31 @@ class AlertFleet(Fleet):
     def _tick(self, machine):
         self._channels[machine].tick()
 
+    def updates(self):
+        """Give the handlers of all further processes the key `updates`."""
+        self.promises.has_updates = True
+
+    def unplug(self, *names):
+        """Cut the power of machines whose daemons are no longer running."""
+        for machine in self._down(*names):
+            self._await_exit(machine.name)
+            self._world.silence(machine.name)
+
+    def boot(self, *names):
+        """Let machines respond again, without their daemons."""
+        for machine in self._down(*names):
+            self._await_exit(machine.name)
+            self._world.crash(machine.name)
+
     def mail(self, *names):
         """Break the channel on these machines, or on all for "*", and repair it on the others."""
         self.promises.broken = names
 
     def silence(self, name, seconds, member="", service=""):
-        """Create a silence on a machine. "*" stands for any member. The random histories have none."""
-        self.promises.silent_until = self._world.now + float(seconds)
+        """Create a silence on a machine. "*" stands for any member."""
+        if not self._up(name):
+            return
+        self.promises.silences.append((member.strip("*"), service, self._world.now + float(seconds)))
         self._world.command(name, AddSilence(float(seconds), "work", member.strip("*"), service, not member))
 
     def flap(self, name, count, down_s, up_s):
@@ -115,14 +134,14 @@ class AlertFleet(Fleet):
             self.forget(self._model.running()[0].name, name)
         self.mail()
         for _ in range(LAST_ALL_CLEAR_S // 10):
-            if not any(self._channels[machine].alerter.ledger.open_alerts() for machine in self._model.running()):
+            if not any(self._channels[machine].alerter.ledger.open for machine in self._model.running()):
                 break
             self.wait(10)
         self.promises.check_after_calm()
 
 
 def draw_alert_history(seed):
-    """Return an ordinary history with longer waits, and with more failures of services and of the channel."""
+    """Return an ordinary history with longer waits, silences, and more failures of services and of the channel."""
     rng = Random(f"{seed}/alerts")
     history = [step for step in draw_history(seed) if not step.startswith("seeds")]
     steps = [history.pop(0)] if history[0] == "delay_tags" else []
@@ -140,4 +159,9 @@ def draw_alert_history(seed):
             steps.append(rng.choice(("mail", "mail *", f"mail {rng.choice(names)}")))
         if rng.random() < 0.005:
             steps.append(f"flap {rng.choice(names)} 6 {rng.choice((8, 50))} {rng.choice((20, 130))}")
-    return steps
+        if rng.random() < 0.04:
+            scope = rng.choice(("", rng.choice(names), rng.choice(names), "* web", "* db"))
+            steps.append(f"silence {rng.choice(names)} {rng.choice((60, 200, 9000))} {scope}".strip())
+        if rng.random() < 0.03:
+            steps.append(f"{rng.choice(('unplug', 'boot'))} {rng.choice(names)}")
+    return ["updates", *steps] if seed % 2 else steps

@@ -313,6 +313,7 @@ class Fleet:
     def service(self, name: str) -> None:
         """Let a machine's service fail, or recover."""
         for machine in self._up(name):
+            machine.service_failures += machine.is_healthy
             machine.is_healthy = not machine.is_healthy
             machine.changed_at = self._world.now
             self._announce_health(machine)

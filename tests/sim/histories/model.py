@@ -19,6 +19,7 @@ class Machine:
     seeds: list[str]
     tags: dict[str, str] = field(default_factory=dict)
     is_healthy: bool = True
+    service_failures: int = 0
     changed_at: float = -inf  # When its tags or its service last changed.
     status: str = "alive"  # Or "failed" or "left".
     stop: str = ""  # While it has left, this may be "daemon", "reboot" or "poweroff".

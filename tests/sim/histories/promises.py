@@ -373,6 +373,8 @@ class Promises:
             tolerated |= {"flapping"}
         if any(self._world.now > at + LISTED_S for at in model.faults) and len(listed) < len(model.departed()):
             tolerated |= {"missing"}
+        if any(one.service_failures >= 3 for one in running):
+            tolerated |= {"recurring"}
         if len(running) == 1 and len(model.machines) > 1 and not reasons:
             tolerated |= {"isolated"}
         if reasons:

@@ -25,7 +25,7 @@ class AlertRecord:
     def __init__(self, ledger: Ledger, key: str, snapshot_path: str) -> None:
         self._ledger = ledger
         self._path = f"{snapshot_path}.alerts-{key}" if snapshot_path else ""
-        self._saved = ledger.alerts
+        self._saved = ledger.incidents
         self._write_lock = threading.Lock()  # A write that hangs leaves its thread behind.
 
     async def load(self) -> None:
@@ -38,7 +38,7 @@ class AlertRecord:
 
     async def save(self) -> None:
         """Write the file if it is out of date. Errors are ignored, because the snapshot next to it reports them."""
-        alerts = self._ledger.alerts
+        alerts = self._ledger.incidents
         if not self._path or alerts == self._saved or self._write_lock.locked():
             return
         encoded = self._ledger.encode()

@@ -5,158 +5,238 @@ from __future__ import annotations
 import json
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from time import localtime, strftime
+from typing import NamedTuple
 
 from gossipd.base.text import format_duration, printable, rfc3339
-from gossipd.core.alerting.ledger import Alert, Reported
-from gossipd.core.alerting.recovery import Ending, Outcome
-from gossipd.core.alerting.reports import Described, Report, State, with_observer
-from gossipd.core.alerting.sightings import QUIET_S
+from gossipd.core.alerting.descriptions import RECURS, Described, ListedMember, recorded_groups, with_observer
+from gossipd.core.alerting.incidents import Fact, Incident, Outcome, Reported
+from gossipd.core.alerting.messages import Message, State
+from gossipd.core.alerting.reports import Report
+from gossipd.core.alerting.sightings import GATHER_S
+from gossipd.core.alerting.topics import BOOTED, DIED, IMPAIRED, INSTANCE, LOST, OUTAGE
 from gossipd.core.events import TroubleEvent
+from gossipd.core.serf.tags import decode_tags
+from gossipd.model.episodes import QUIET_S
+from gossipd.model.ranges import name_order
+from gossipd.model.trouble_groups import shared_tags_of
 from gossipd.model.troubles import NAMES_SHOWN, TroubleCause, first_few, traits_of
 
 SUMMARY_MAX = 200  # The characters of a summary, which must fit the subject of a mail.
 TEXT_MAX = 30_000  # The characters of a text. The kernel rejects a variable of more than 128 KiB.
 NAMES_WIDTH = 100  # A long list of names is broken into lines of this length.
-LATE_S = 20.0  # An alert that is sent this long after it was due says so, and sooner if a part of it is over.
+LATE_S = 20.0  # An alert that is sent this long after it was due says so.
 _INDENT = "    "
+_INSTANCE_STATES = {Outcome.RECOVERED: "up", Outcome.REMOVED: "no longer", Outcome.REPLACED: "out of use"}
+
+
+class _Wording(NamedTuple):
+    """A sentence: what precedes the names, and what follows one or several."""
+
+    before: str
+    singular: str = ""
+    plural: str = ""
 
 
 def trouble_event(report: Report, cluster: str, wall_time: float) -> TroubleEvent:
-    """Return the event for an alert, a reminder or an all-clear."""
-    if report.state is State.OVER:
-        summary, lines = _all_clear(report, wall_time)
+    """Return the event for an alert, an update, a reminder or an all-clear."""
+    if report.message.state is State.OVER:
+        summary, lines = _all_clear(report)
     else:
+        report = _with_shared_tags(report)
         summary, lines = _alert(report, wall_time)
-    lines.append(f"As seen from {report.alert.sender}. For the present state, run: gossipctl status")
+    lines.append(f"As seen from {report.node}. For the present state, run: gossipctl status")
     return _event(report, cluster, summary, lines, is_test=False)
 
 
 def trial_events(id: str, node: str, cluster: str, wall_time: float) -> list[TroubleEvent]:
     """Return a test alert and its all-clear."""
-    group = Reported(TroubleCause.ALERT, [node], [], int(wall_time), "this is only a test")
-    alert = Alert(id, node, frozenset(), (group,))
+    group = Reported(TroubleCause.ALERT, (node,), (), int(wall_time), "this is only a test")
+    groups = [Described(group, [])]
+    incident = Incident(id, 0, 0)
     lines = [f"This is only a test. It was requested on {node} at {_clock(wall_time)}, with: gossipctl alert test"]
     return [
-        _event(Report(state, alert, [Described(group, [])]), cluster, f"Test: {what} from {node}", lines, is_test=True)
+        _event(
+            Report(Message(state, incident), incident, node, groups),
+            cluster,
+            f"Test: {what} from {node}",
+            lines,
+            is_test=True,
+        )
         for state, what in ((State.BEGUN, "an alert"), (State.OVER, "an all-clear"))
     ]
 
 
 def _alert(report: Report, wall_time: float) -> tuple[str, list[str]]:
-    """Return the summary and the lines of an alert or a reminder."""
-    alert = report.alert
-    late_s = QUIET_S if report.endings else LATE_S
-    is_late = report.state is State.BEGUN and (report.is_over or wall_time >= alert.reported_at + late_s)
-    label = "Trouble" if report.state is State.BEGUN else "Reminder"
-    lines = []
-    if is_late:
-        label += " (late, already over)" if report.is_over else " (late)"
-        lines.append(f"This alert is late. It was due at {_clock(alert.reported_at)}, but could not be delivered.")
-        if report.is_over:
-            lines += [f"The trouble ended at {_clock(alert.ended_at or wall_time)}.", ""]
-        else:
-            lines += ["There is no all-clear yet.", ""]
-    for group, details in report.groups:
+    """Return the summary and the lines of an alert, an update or a reminder."""
+    message = report.message
+    news = [fact for draft in message.drafts for fact in draft.facts]
+    is_over = bool(news) and all(fact.outcome for fact in news)
+    outcomes = _outcomes(report)
+    remark, lines = _lateness(message, max(fact.ended for fact in news) if is_over else None, wall_time)
+    lines += _section("What is better:", [*outcomes, *_outage_times(message.ended)])
+    lasting = {fact.topic for fact in report.incident.lasting}
+    for group, details, topics in report.groups:
+        title = _title(group, report.node) + (" (already over)" if lasting.isdisjoint(topics) else "")
         began = f"began {_clock(group.since)}, {format_duration(wall_time - group.since)} ago"
-        lines += _section(_title(group, alert.sender), [began, *_all_names(group), *details])
-    if not report.is_over:
-        if is_late or report.state is State.REMINDER:
-            lines += _section("Since then:", _outcomes(report.endings, alert.sender))
+        lines += _section(title, [began, *_all_names(group), *details])
+    if report.incident.lasting:
         up = (f"{service} on {first_few(names)}" for service, names in report.available.items())
         lines += _section("Up at the moment:", up)
         if report.quiet_s:
             lines += [f"The all-clear will wait for at least {format_duration(report.quiet_s)} without a failure.", ""]
     lines += _section("Also open:", (_headline([group], report) for group in report.others))
-    groups = [one.group for one in report.groups]
-    if is_late and not report.is_over:  # What still lasts goes into the subject.
-        groups = [group for group in groups if all(group != ending.group for ending in report.endings)] or groups
-    return f"{label}: {_headline(groups, report)}", lines
+    groups = [one.group for one in report.groups if not lasting.isdisjoint(one.topics)]
+    if message.is_good_news:
+        return f"Update: {_brief(outcomes, [*groups, *report.others], report)}", lines
+    if is_over:
+        summary = _headline([one.group for one in recorded_groups(news)], report)
+        return f"Trouble{remark}: {_brief([summary], groups, report) if groups else summary}", lines
+    label = "Trouble" if news else "Reminder"
+    better = f"; {outcomes[0]}" if outcomes else ""
+    return f"{label}{remark}: {_headline(groups, report)}{better}", lines
 
 
-def _all_clear(report: Report, wall_time: float) -> tuple[str, list[str]]:
-    """Return the summary and the lines of an all-clear."""
-    alert = report.alert
-    began = min(group.since for group in alert.groups)
-    ended = alert.ended_at or wall_time
+def _lateness(message: Message, ended: int | None, wall_time: float) -> tuple[str, list[str]]:
+    """Return a remark for the summary and the first lines, if the news is late or has already `ended`."""
+    due_at = min((draft.reported_at for draft in message.drafts), default=wall_time)
+    held_until = message.incident.reported_at + GATHER_S if message.state is State.UPDATE else due_at
+    line = f"This alert is late. It was due at {_clock(due_at)}, but could not be delivered."
+    if ended is not None:
+        return " (late, already over)", [line, f"The trouble ended at {_clock(ended)}.", ""]
+    if wall_time >= max(due_at, held_until) + LATE_S:
+        return " (late)", [line, "The incident is not over yet.", ""]
+    return "", []
+
+
+def _all_clear(report: Report) -> tuple[str, list[str]]:
+    """Return the summary and the lines of the last message of an incident."""
+    began, ended = report.incident.began, _end_of(report)
     duration = format_duration(ended - began)
-    outcomes = _outcomes(report.endings, alert.sender)
-    summary = _cut("; ".join(outcomes[:2]), SUMMARY_MAX // 2, "...") + _more(len(outcomes) - 2)
-    if report.others:
-        summary += f"; still open: {_headline(report.others, report)}"
+    outcomes = _outcomes(report)
+    summary = _brief(outcomes, report.others, report) + ("" if report.others else f"; it lasted {duration}")
+    lines = [*outcomes, *(_INDENT + line for group in report.resolved for line in _all_names(group)), ""]
+    if report.is_clear:
+        lines.append(f"The trouble lasted {duration}, from {_clock(began)} to {_clock(ended)}.")
     else:
-        summary += f"; it lasted {duration}"
-    lines = [*outcomes, *(_INDENT + line for ending in report.endings for line in _all_names(ending.group)), ""]
-    lines += [f"The trouble lasted {duration}, from {_clock(began)} to {_clock(ended)}.", ""]
+        lines.append("What remains of this trouble has an alert of its own, or will get one if it lasts.")
+    shorter = (fact for fact in report.incident.facts if fact.ended - fact.group.since < ended - began - QUIET_S)
+    lines += [*_outage_times(shorter), ""]
     lines += _section("Still open:", (_headline([group], report) for group in report.others))
-    return f"All clear: {summary}", lines
+    return f"{'All clear' if report.is_clear else 'Update'}: {summary}", lines
+
+
+def _end_of(report: Report) -> int:
+    return max((fact.ended for fact in report.incident.facts), default=0)
+
+
+def _outage_times(facts: Iterable[Fact]) -> Iterator[str]:
+    for fact in facts:
+        if fact.topic.is_outage and fact.outcome is Outcome.RECOVERED and not fact.is_guess:
+            span = f"{format_duration(fact.ended - fact.group.since)}, until {_clock(fact.ended)}"
+            yield f"The outage of {fact.topic.service} lasted {span}."
+
+
+def _brief(outcomes: Sequence[str], rest: Sequence[Reported], report: Report) -> str:
+    summary = _cut("; ".join(outcomes[:2]), SUMMARY_MAX // 2, "...") + _more(len(outcomes) - 2)
+    worst_first = sorted(rest, key=lambda group: not group.services_down)
+    return f"{summary}; still open: {_headline(worst_first, report)}" if rest else summary
 
 
 def _headline(groups: Sequence[Reported], report: Report) -> str:
-    """Return what clients lose, followed by the most important group."""
+    """Return what clients lose, followed by the first group."""
     down = {name for group in groups if group.cause != TroubleCause.ISOLATED for name in group.services_down}
-    down.difference_update(report.unchecked)
-    doubtful = {name for group in groups for name in group.services_down} - down
+    down.difference_update(report.unchecked, report.paused)
+    doubtful = {name for group in groups for name in group.services_down}.difference(down, report.paused)
+    told = {
+        fact.topic.service for fact in report.message.incident.lasting if fact.topic.is_outage and not fact.is_guess
+    }
+    still = "still " if report.message.drafts and down <= told else ""
     losses = [
-        *_sentence(sorted(down), "is unavailable", "are unavailable"),
+        *_sentence(sorted(down), f"is {still}unavailable", f"are {still}unavailable"),
         *_sentence(sorted(doubtful), "may be unavailable", "may be unavailable"),
     ]
-    first = min(groups, key=lambda group: not group.services_down)
-    return "; ".join([*losses, _title(first, report.alert.sender)]) + _more(len(groups) - 1)
+    return "; ".join([*losses, _title(groups[0], report.node)]) + _more(len(groups) - 1)
 
 
-def _outcomes(endings: Sequence[Ending], sender: str) -> list[str]:
+def _outcomes(report: Report) -> list[str]:
     """Return sentences that say how troubles have ended, with those about outages first."""
-    back, removed = _by_outcome({name: how for ending in endings for name, how in ending.services.items()})
-    sentences = [
-        *_sentence(sorted(back), "is available", "are available"),
-        *_sentence(removed, "has been removed", "have been removed"),
+    ended = [fact for fact in report.message.ended if fact.outcome is not Outcome.REPLACED] or report.message.ended
+    back = {fact.topic.member for fact in ended if fact.topic.aspect == LOST}
+    remaining = {fact.topic.mass for fact in report.incident.lasting}
+    names: dict[_Wording, dict[str, None]] = {}
+    for fact in sorted(ended, key=lambda fact: (not fact.topic.is_outage, bool(fact.topic.service), fact.outcome)):
+        member, aspect, service = fact.topic
+        if fact.topic.is_mass:
+            names.setdefault(_mass_outcome(fact, "most" if fact.topic in remaining else "the"), {})[service] = None
+        elif aspect not in (IMPAIRED, DIED, BOOTED) or member not in back:
+            names.setdefault(_outcome(fact), {})[member or service] = None
+    return [
+        before + first_few(sorted(who, key=name_order)) + (plural if len(who) > 1 else singular)
+        for (before, singular, plural), who in names.items()
     ]
-    for ending in endings:
-        sentences += _member_outcomes(ending, sender)
-    return [*dict.fromkeys(sentences)]
 
 
-def _member_outcomes(ending: Ending, sender: str) -> Iterator[str]:
-    group = ending.group
-    traits = traits_of(group.cause)
-    back, removed = _by_outcome(ending.members)
-    if traits.concerns_service and not traits.is_local_fault:
-        for names, state in (back, "up on"), (removed, "no longer on"):
-            place = f"{state} {first_few(names)}"
-            yield from _sentence(group.services if names else [], f"is {place}", f"are {place}")
-        return
-    if back and _is_lost_contact(group, sender):
-        yield f"{sender} is in contact with {first_few(back)} again"
-    elif traits.may_be_gone:
-        yield from _sentence(back, "is back", "are back")
-    else:
-        was = f"recovered (was: {with_observer(group.reason, sender)})"
-        yield from _sentence(back, f"has {was}", f"have {was}")
-    yield from _sentence(removed, "is no longer in the cluster", "are no longer in the cluster")
+def _outcome(fact: Fact) -> _Wording:
+    member, aspect, service = fact.topic
+    is_removed = fact.outcome is Outcome.REMOVED
+    if not member and is_removed:
+        return _Wording("", " has been removed", " have been removed")
+    if not member:
+        return _Wording("", " is available", " are available")
+    if aspect == INSTANCE:
+        return _Wording(f"{service} is {_INSTANCE_STATES[fact.outcome]} on ")
+    if is_removed:
+        return _Wording("", " is no longer in the cluster", " are no longer in the cluster")
+    if _is_lost_contact(fact.group, fact.witness):
+        return _Wording(f"{fact.witness} is in contact with ", " again", " again")
+    if traits_of(fact.group.cause).may_be_gone:
+        return _Wording("", " is back", " are back")
+    was = f"recovered (was: {with_observer(fact.group.reason.removesuffix(RECURS), fact.witness)})"
+    return _Wording("", f" has {was}", f" have {was}")
 
 
-def _by_outcome(outcomes: dict[str, Outcome]) -> tuple[list[str], list[str]]:
-    back = [name for name, how in outcomes.items() if how is Outcome.RECOVERED]
-    return back, [name for name, how in outcomes.items() if how is Outcome.REMOVED]
+def _mass_outcome(fact: Fact, share: str) -> _Wording:
+    who = "services" if fact.topic.aspect in (INSTANCE, OUTAGE) else "members"
+    ending = " have recovered or are gone"
+    return _Wording(f"{share} affected {'instances of ' if fact.topic.service else who}", ending, ending)
+
+
+def _with_shared_tags(report: Report) -> Report:
+    """Add to the details of each group which tags set its members apart."""
+    if all(len(one.group.members) < 2 for one in report.groups):
+        return report
+    members = {
+        name: ListedMember(name, "failed" if name in report.departed else "alive", 0.0, decode_tags(meta))
+        for name, meta in report.metadata.items()
+    }
+    groups = []
+    for group, details, topics in report.groups:
+        tags = [] if group.unnamed else shared_tags_of(group.cause, group.members, members)
+        groups.append(Described(group, [*(tag.describe(len(group.members)) for tag in tags), *details], topics))
+    return replace(report, groups=groups)
 
 
 def _event(report: Report, cluster: str, summary: str, lines: list[str], *, is_test: bool) -> TroubleEvent:
     summary = _cut(printable(f"[{cluster}] {summary}" if cluster else summary), SUMMARY_MAX, "...")
     text = _cut("\n".join(map(printable, lines)), TEXT_MAX, "...\nTo see everything, run: gossipctl status --all")
+    resolved = [_group_document(group, []) for group in report.resolved]
+    is_over = report.message.state is State.OVER or not report.incident.lasting
     document = {
-        "id": report.alert.id,
-        "state": report.state.value,
+        "id": report.incident.id,
+        "state": report.message.state.value,
         "cluster": cluster,
-        "node": report.alert.sender,
+        "node": report.node,
         "summary": summary,
         "text": text,
-        "groups": [_group_document(*one) for one in report.groups],
+        "groups": [_group_document(one.group, one.details) for one in report.groups] or (resolved if is_over else []),
+        "resolved": resolved,
         "open": [_group_document(group, []) for group in report.others],
-        "ended": rfc3339(report.alert.ended_at) if report.is_over and report.alert.ended_at else None,
+        "ended": rfc3339(_end_of(report)) if is_over and not is_test else None,
         "test": is_test,
     }
-    return TroubleEvent(report.state.value, summary, text, json.dumps(document).encode())
+    return TroubleEvent(report.message.state.value, summary, text, json.dumps(document).encode())
 
 
 def _group_document(group: Reported, details: list[str]) -> dict[str, object]:
@@ -175,7 +255,10 @@ def _is_lost_contact(group: Reported, sender: str) -> bool:
 
 
 def _title(group: Reported, sender: str) -> str:
-    return group.reason if _is_lost_contact(group, sender) else f"{first_few(group.members)}: {group.reason}"
+    if _is_lost_contact(group, sender):
+        return group.reason
+    more = len(group.members[NAMES_SHOWN:]) + group.unnamed
+    return ", ".join(group.members[:NAMES_SHOWN]) + (f" and {more} more" if more else "") + f": {group.reason}"
 
 
 def _all_names(group: Reported) -> list[str]:

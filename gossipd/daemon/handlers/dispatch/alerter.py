@@ -28,6 +28,7 @@ from gossipd.daemon.handlers.dispatch.executor import Executor
 from gossipd.daemon.handlers.launch.log_text import output_tail
 from gossipd.daemon.handlers.launch.process import ProcessResult, not_run
 from gossipd.daemon.health.faults import Fault
+from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.model.advice import advise, command
 from gossipd.model.troubles import Trouble, TroubleCause
@@ -55,6 +56,14 @@ def trouble_handlers(handlers: Sequence[Handler]) -> dict[str, Handler]:
             counts[name] += 1
             by_key[f"{name}-{counts[name]}"] = handler
     return by_key
+
+
+async def _event_of(report: Report, cluster: str, wall_time: float) -> TroubleEvent:
+    """Word a report in a thread, because comparing the tags of thousands of members would pause the loop."""
+    try:
+        return await in_thread(trouble_event, report, cluster, wall_time)
+    except OSError:  # The alert may be about the lack of threads.
+        return trouble_event(report, cluster, wall_time)
 
 
 class Alerters:
@@ -107,6 +116,7 @@ class _Channel:
         self.handler = handler
         self._alerter.outbox.after_s = handler.after_s
         self._alerter.outbox.remind_s = handler.remind_s
+        self._alerter.outbox.updates = handler.updates
         self._alerter.retry_soon()
 
     def stop(self) -> None:
@@ -121,7 +131,9 @@ class _Channel:
         async with open_tasks(engine.guard) as runs, open_tasks(engine.guard) as tests:
             while not self._is_stopped and not engine.life.end_requested.is_set():
                 self._pause = trio.CancelScope()
-                engine.run_in_core(partial(self._advance, runs, tests))
+                troubles = self._troubles()
+                await trio.lowlevel.checkpoint()  # In a large outage, both halves take a while.
+                engine.run_in_core(partial(self._advance, troubles, runs, tests))
                 await self._record.save()
                 await trio.sleep(STEP_MIN_S)
                 with self._pause, trio.move_on_after(max(self._alerter.next_poll - engine.clock(), 0)):
@@ -130,13 +142,13 @@ class _Channel:
         engine.faults.clear(self)
         await self._record.save()
 
-    def _advance(self, runs: Tasks, tests: Tasks, now: float, out: list[Effect]) -> None:
-        request = self._alerter.advance(self._troubles(), self._engine.wall(now), now, out)
+    def _advance(self, troubles: Sequence[Trouble], runs: Tasks, tests: Tasks, now: float, out: list[Effect]) -> None:
+        request = self._alerter.advance(troubles, self._engine.wall(now), now, out)
         if isinstance(request, Report):
             runs.start(self._send, request)
         elif request:
             tests.start(self._test_members, request)
-        if self.fault and self._is_retrying and not (self._alerter.outbox.has_work() or self._alerter.ledger.unsent()):
+        if self.fault and self._is_retrying and not (self._alerter.outbox.has_work() or self._alerter.ledger.drafts):
             self._is_retrying = False
             reason = f"{self.fault.reason}, but none is waiting any more"
             self._engine.faults.report(self, replace(self.fault, cause=TroubleCause.ALERT, reason=reason))
@@ -153,8 +165,8 @@ class _Channel:
         has_succeeded = False
         try:
             await self._record.save()
-            event = trouble_event(report, engine.node.config.swim.cluster, engine.wall(engine.clock()))
-            has_succeeded = (await self._run_script(event, report.alert.id)).succeeded
+            event = await _event_of(report, engine.node.config.swim.cluster, engine.wall(engine.clock()))
+            has_succeeded = (await self._run_script(event, report.incident.id)).succeeded
             self._is_retrying = not has_succeeded
         finally:
             self._alerter.on_result(report, has_succeeded, engine.wall(engine.clock()), engine.clock())

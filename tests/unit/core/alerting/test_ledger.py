@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 import zlib
-from dataclasses import replace
 from random import Random
 
 import pytest
 
 from gossipd.core.alerting import ledger as limits
-from gossipd.core.alerting.ledger import Alert, Ledger, Reported
-from gossipd.core.alerting.subjects import subject
+from gossipd.core.alerting.incidents import NAMES_MAX, REASON_MAX, Fact, Incident, Outcome, Reported
+from gossipd.core.alerting.ledger import Ledger
+from gossipd.core.alerting.topics import IMPAIRED, TOPICS_MAX, Topic
 from gossipd.core.serf import ledger_exchange as exchange
 from gossipd.core.wire.messages import Ping
 from gossipd.errors import WireError
@@ -22,23 +22,53 @@ STORED = b'[{"id":"x","sender":"me","version":1,"subjects":[%d],"groups":[["loss
 )
 
 
-def alert(id, *members):
-    return Alert(id, "me", frozenset(map(subject, members)), (Reported("loss", list(members), [], 5, "why"),))
+def incident(id, *members, revision=1):
+    group = Reported("loss", members, (), 5, "why").shortened()
+    return Incident(id, 5, 0, revision, 0, tuple(Fact(Topic(name, IMPAIRED), group, "me") for name in sorted(members)))
 
 
-def copy_of(ledger):
-    copy = Ledger()
-    copy.merge(ledger.encode())
-    return copy
-
-
-def test_the_format_is_fixed_and_an_old_copy_does_not_reopen_an_alert():
+def encoded(*incidents):
     ledger = Ledger()
-    ledger.add(alert("x", "a"))
-    assert ledger.encode() == STORED and copy_of(ledger).reported() == {subject("a"), subject("me")}
-    ledger.end(alert("x", "a"), [subject("a")])
-    ledger.merge(STORED)
-    assert copy_of(ledger).reported() == set()
+    for one in incidents:
+        ledger.put(one)
+    return ledger.encode()
+
+
+def merged(*copies):
+    ledger = Ledger()
+    for copy in copies:
+        ledger.merge(copy)
+    return ledger
+
+
+def lasting(ledger):
+    return {fact.topic.member for one in ledger.open for fact in one.lasting}
+
+
+def test_the_format_extends_that_of_earlier_versions():
+    added = b',"times":[0,0],"incident":[5,1,[[0,[["impaired","","me",0,0,false,["a"]]]]]]}]'
+    assert encoded(incident("x", "a")) == STORED[:-2] + added
+    assert merged(STORED).told == [incident("x", "a")]
+
+
+def test_the_end_that_an_earlier_version_has_left_in_a_sent_alert_is_not_trusted():
+    assert lasting(merged(STORED[:-2] + b',"times":[9,7]}]')) == {"a"}
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "expected"),
+    [
+        (STORED, encoded(incident("x")), ""),
+        (STORED, encoded(incident("x", revision=0)), "a"),  # A withdrawn draft turns out to have been sent.
+        (STORED.replace(b":1,", b":9,"), encoded(incident("x", "a", "b")), "ab"),
+        (encoded(incident("x")), encoded(incident("x", "b", revision=9)), "b"),
+        (encoded(incident("x", "a", revision=8)), encoded(incident("x", "b", revision=9)), "ab"),
+    ],
+    ids=["closed", "sent", "through 0.2", "news after the all-clear", "two updates"],
+)
+def test_copies_merge_alike_in_both_orders(one, other, expected):
+    assert merged(one, other).incidents == merged(other, one, other).incidents
+    assert lasting(merged(one, other)) == set(expected)
 
 
 @pytest.mark.parametrize(
@@ -48,7 +78,8 @@ def test_the_format_is_fixed_and_an_old_copy_does_not_reopen_an_alert():
         b"{}",
         b"[1]",
         b"[" * 9999,
-        *(STORED.replace(b'"a"', bad) for bad in (b"1", b'"\\ud800"', b'"%b"' % (b"a" * limits.BYTES_MAX))),
+        *(STORED.replace(b'"a"', bad) for bad in (b"1", b'"\\ud800"', b'"%b"' % (b"a" * exchange.BYTES_MAX))),
+        encoded(incident("x", "a")).replace(b"0,false", b"%d,false" % len(Outcome)),
     ],
     ids=len,
 )
@@ -56,27 +87,35 @@ def test_an_invalid_ledger_changes_nothing(data):
     ledger = Ledger()
     with pytest.raises(WireError):
         ledger.merge(data)
-    assert ledger.alerts == {}
+    assert ledger.incidents == {}
 
 
-def test_the_alerts_are_limited_but_no_subject_is_reported_again():
-    ledger, names = Ledger(), [str(number) for number in range(limits.ALERTS_MAX + 1)]
+def test_the_incidents_are_limited_but_no_topic_is_reported_again():
+    ledger, names = Ledger(), [f"{number:03}" for number in range(limits.INCIDENTS_MAX + 1)]
     for name in names:
-        ledger.add(alert(name, name))
-    assert (len(ledger.open_alerts()), len(ledger.alerts)) == (limits.OPEN_MAX, limits.ALERTS_MAX)
-    assert ledger.reported() > set(map(subject, names))
+        ledger.put_told(incident(name, name))
+    assert (len(ledger.told), len(ledger.incidents)) == (limits.OPEN_MAX, limits.INCIDENTS_MAX)
+    assert lasting(merged(ledger.encode())) == set(names)
 
 
-@pytest.mark.parametrize(("count", "named"), [(1000, 1000), (5000, limits.BRIEF_ITEMS)])
-def test_a_large_ledger_loses_names_before_it_loses_subjects(count, named):
+def test_a_full_picture_fits_the_exchange_and_beyond_that_the_oldest_incidents_give_way():
     ledger, rng = Ledger(), Random(1)
-    ledger.add(alert("x", *(f"{rng.randbytes(16).hex()}.compute.internal" for _ in range(count))))
-    copy = copy_of(ledger)
-    assert copy.reported() == ledger.reported() and len(copy.alerts["x"].groups[0].members) == named
+    for id in "vwxyz":
+        ledger.put(incident(id, *(rng.randbytes(18).hex() for _ in range(TOPICS_MAX))))
+    data = ledger.encode()
+    assert len(data) <= exchange.BYTES_MAX and len(zlib.compress(data)) <= exchange.PACKED_BYTES_MAX
+    assert len(lasting(ledger)) == limits.FACTS_MAX and merged(data).incidents["z"] == ledger.incidents["z"]
+
+
+def test_the_words_from_a_peer_are_limited():
+    names = json.dumps([*map(str, range(TOPICS_MAX + 1))]).encode()
+    facts = merged(STORED.replace(b'["a"]', names).replace(b"why", b"why" * 999)).told[0].facts
+    assert (len(facts), len(facts[0].group.members), len(facts[0].group.reason)) == (TOPICS_MAX, NAMES_MAX, REASON_MAX)
 
 
 @pytest.mark.parametrize(
-    ("sender", "size", "served"), [("a", 0, exchange.REQUESTS_AT_ONCE), ("a", limits.BYTES_MAX, 6), ("stranger", 0, 0)]
+    ("sender", "size", "served"),
+    [("a", 0, exchange.REQUESTS_AT_ONCE), ("a", exchange.BYTES_MAX, 6), ("stranger", 0, 0)],
 )
 def test_only_members_get_the_ledger_and_only_so_often(sender, size, served):
     server = Rig("a").node.ledger_exchange
@@ -96,32 +135,14 @@ def test_only_members_get_the_ledger_and_only_so_often(sender, size, served):
     ],
 )
 def test_the_record_of_an_earlier_version_loses_the_output_of_commands(cause, stored, kept):
-    def record(reason):
-        return STORED.replace(b"loss", cause.encode()).replace(b"why", reason.encode())
-
-    ledger = Ledger()
-    ledger.merge(record(stored))
-    assert ledger.encode() == record(kept)
+    record = STORED.replace(b"loss", cause.encode()).replace(b"why", stored.encode()).replace(b"[]", b'["db"]')
+    assert {fact.group.reason for fact in merged(record).told[0].facts} == {kept}
 
 
-def test_an_earlier_version_takes_an_unsent_alert_for_neither_sent_nor_closed():
-    ledger = Ledger()
-    ledger.add(replace(alert("x", "a"), is_sent=False, reported_at=7))
-    (record,) = json.loads(ledger.encode())
+def test_version_0_1_takes_a_draft_for_neither_sent_nor_closed():
+    draft = encoded(incident("x", "a", revision=0))
+    (record,) = json.loads(draft)
     del record["unsent"]
     assert record["id"] != "x" and record["subjects"] == record["groups"] == []
-    copy = copy_of(ledger)
-    copy.merge(json.dumps([record]).encode())
-    assert copy.alerts == ledger.alerts and len(copy.unsent()) == 1
-
-
-def test_a_duplicate_is_withdrawn_unless_it_turns_out_to_have_been_sent():
-    ledger = Ledger()
-    for one in alert("w", "a", "b"), alert("x", "a"), alert("y", "a", "c"):
-        ledger.add(replace(one, is_sent=False))
-    ledger.withdraw_duplicates()
-    assert [one.id for one in ledger.unsent()] == ["w", "y"]
-    withdrawn = ledger.encode()
-    ledger.merge(STORED)
-    ledger.merge(withdrawn)
-    assert ledger.alerts["x"].is_sent and ledger.alerts["x"].subjects
+    ledger = merged(draft, json.dumps([record]).encode())
+    assert [*ledger.incidents.values()] == ledger.drafts == merged(draft).drafts != []

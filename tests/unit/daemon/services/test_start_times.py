@@ -23,6 +23,7 @@ class Cluster:
         self.now = 0.0
         self.unlisted = []
         serf = SimpleNamespace(missed_departures=SimpleNamespace(preview=lambda now: self.unlisted))
+        serf.roster = SimpleNamespace(member_listeners=[])
         self.node = SimpleNamespace(
             name="me", is_adding_members=False, serf=serf, members=lambda: self.members.values(), live_addresses=set
         )

@@ -34,6 +34,7 @@ LEVELS = {
     "missing": (WARNING, WARNING),
     "name": (WARNING, WARNING),
     "outage": (CRITICAL, CRITICAL),
+    "recurring": (WARNING, WARNING),
     "overload": (WARNING, WARNING),
     "own firewall": (CRITICAL, WARNING),
     "own key": (CRITICAL, WARNING),

@@ -12,7 +12,7 @@ import trio
 
 from gossipd.core.alerting.alerter import RETRY_MAX_S, RETRY_MIN_S
 from gossipd.core.alerting.keepers import KEEPERS
-from gossipd.core.alerting.survey import STARTUP_S
+from gossipd.core.alerting.view import STARTUP_S
 from gossipd.core.commands import SetTags
 from gossipd.core.serf.config import SerfConfig
 from gossipd.daemon.handlers.dispatch import alert_record, alert_text, alerter
@@ -37,6 +37,7 @@ FULL = Fault(TroubleCause.DISK, "the disk is full", ())
 
 @pytest.fixture(autouse=True)
 def without_threads(monkeypatch):
+    monkeypatch.setattr(alerter, "in_thread", call_without_thread)
     monkeypatch.setattr(alert_record, "in_thread", call_without_thread)
 
 

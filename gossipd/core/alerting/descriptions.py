@@ -1,0 +1,166 @@
+"""Describes topics as groups of troubles, in the present words of `gossipctl status` or in the recorded ones."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import islice
+from typing import NamedTuple
+
+from gossipd.core.alerting.incidents import Fact, Reported
+from gossipd.core.alerting.sightings import Sighting
+from gossipd.core.alerting.survey import LOST_MAX, Survey
+from gossipd.core.alerting.topics import OUTAGE, TOPICS_MAX, Topic
+from gossipd.core.diagnosis.rules.troubles import explain
+from gossipd.core.serf.tags import decode_services
+from gossipd.core.swim.causes import Cause
+from gossipd.model.advice import Advice, advice_text, advise, command
+from gossipd.model.trouble_groups import TroubleGroup, group_troubles
+from gossipd.model.troubles import Trouble, TroubleCause, details_advice, first_few, traits_of
+
+RECURS = "; this keeps happening"
+_OBSERVER = re.compile(r"\bthis (node|machine)\b")
+
+
+class Described(NamedTuple):
+    """A group, with further lines such as advice."""
+
+    group: Reported
+    details: list[str]
+    topics: Sequence[Topic] = ()
+
+
+class ListedMember(NamedTuple):
+    name: str
+    status: str
+    since: float
+    tags: Mapping[str, str]
+
+
+@dataclass(slots=True)
+class _Part:
+    """The part of one trouble that some sightings stand for."""
+
+    trouble: Trouble
+    names: set[str] = field(default_factory=set)
+    sightings: dict[Topic, Sighting] = field(default_factory=dict)
+
+
+def describe(survey: Survey, sightings: Sequence[Sighting]) -> list[Described]:
+    """Group the troubles of these sightings as `gossipctl status` does, without the members that they do not name.
+
+    Grouping thousands of members would take long, so a sample of each topic decides, and its group gets the rest.
+    """
+    if not sightings:
+        return []
+    sample_max = 2 + TOPICS_MAX // 2 // max(1, sum(len(seen.members) > 1 for seen in sightings))
+    parts: dict[object, _Part] = {}
+    for seen in sightings:
+        for name, trouble in islice(seen.shown.troubles.items(), sample_max):
+            part = parts.get(key := _identity(trouble)) or parts.setdefault(key, _Part(trouble))
+            part.names.add(name)
+            part.sightings[seen.topic] = seen
+    troubles = [_narrowed(survey, part) for part in parts.values()]
+    by_trouble: dict[object, dict[Topic, Sighting]] = {}
+    for trouble, part in zip(troubles, parts.values(), strict=True):
+        by_trouble.setdefault(_identity(trouble), {}).update(part.sightings)
+    listed = filter(None, map(survey.node.member, [survey.node.name, *survey.node.departures.failed]))
+    members = [ListedMember(one.name, one.status, one.since, {}) for one in listed]
+    rest = {seen.topic: [*seen.members][sample_max:] for seen in sightings if len(seen.members) > sample_max}
+    described = []
+    for group in group_troubles(troubles, members, survey.now):
+        own = [topic for one in group.troubles for topic in by_trouble[_identity(one)]]
+        caused = [topic for one in group.outages for topic in by_trouble[_identity(one)]]
+        names = dict.fromkeys([*group.members, *(name for topic in own for name in rest.pop(topic, ()))])
+        described.append(_described(survey, group._replace(members=[*names]), [*dict.fromkeys(own + caused)]))
+    return described
+
+
+def facts_of(survey: Survey, sightings: Sequence[Sighting]) -> Iterator[Fact]:
+    for group, _, topics in describe(survey, sightings):
+        short = group.shortened()
+        yield from (Fact(topic, short, survey.node.name) for topic in topics)
+
+
+def recorded_groups(facts: Iterable[Fact]) -> list[Described]:
+    """Return the groups of these facts, without the members and outages that they do not stand for."""
+    by_group: dict[Reported, list[Topic]] = {}
+    for fact in facts:
+        by_group.setdefault(fact.group, []).append(fact.topic)
+    groups = []
+    for group, topics in by_group.items():
+        down = tuple(topic.service for topic in topics if topic.is_outage)
+        if group.cause == OUTAGE and all(topic.aspect != OUTAGE for topic in topics):
+            group = group._replace(cause=TroubleCause.SERVICE, reason=group.reason.partition("; no instance")[0])
+        names = dict.fromkeys(topic.member for topic in topics if topic.member)
+        if not any(topic.is_mass for topic in topics):
+            group = group._replace(services=down) if group.services_down else group
+            if names:
+                ordered = dict.fromkeys(name for name in group.members if name in names) | names
+                group = group._replace(members=tuple(ordered), unnamed=0)
+        groups.append(Described(group, [], topics))
+    return groups
+
+
+def services_of(survey: Survey, names: Iterable[str]) -> list[str]:
+    members = filter(None, map(survey.view.member, islice(names, TOPICS_MAX)))
+    return sorted({said.service for member in members for said in decode_services(member.meta)})
+
+
+def with_observer(text: str, name: str) -> str:
+    """Return a reason or advice with `name` in place of "this node" and "this machine"."""
+    return _OBSERVER.sub(lambda _: name, text)
+
+
+def _identity(trouble: Trouble) -> object:
+    return trouble.cause, trouble.members[0], trouble.services[:1], trouble.reason  # Hashing it all would take long.
+
+
+def _narrowed(survey: Survey, part: _Part) -> Trouble:
+    trouble, names, sightings = part.trouble, part.names, part.sightings.values()
+    if len(names) != len(trouble.members):
+        trouble = replace(trouble, members=tuple(sorted(names)))
+        if trouble.cause is TroubleCause.SPLIT and len(names) == 1 and (member := survey.view.member(min(names))):
+            trouble = explain(member, Cause.NO_RESPONSE, member.since)
+        elif trouble.advice_member and trouble.advice_member not in names:
+            trouble = replace(trouble, advice_parts=details_advice(min(names)), advice_member=min(names))
+    if trouble.cause is TroubleCause.ISOLATED and survey.node.name not in names:
+        trouble = _lost_contact(survey, trouble)
+    suffix = RECURS if any(seen.episodes.is_recurring for seen in sightings) else ""
+    plural = trouble.plural_reason or trouble.reason
+    since = min(trouble.since, *(seen.since for seen in sightings))
+    return replace(trouble, since=since, reason=trouble.reason + suffix, plural_reason=plural + suffix)
+
+
+def _lost_contact(survey: Survey, trouble: Trouble) -> Trouble:
+    own = survey.node.name
+    lost = survey.lost if len(survey.lost) > LOST_MAX else trouble.members
+    names = " and ".join(lost) if len(lost) == 2 else first_few(lost)
+    they = f"{names} is" if len(lost) == 1 else "they are"
+    reason = f"{own} has lost contact with {names}; either {they} down or {own} is cut off"
+    advice = advise(f"check the power and the network of {names}; on {own}, run:", command("gossipctl status"))
+    services = tuple(name for name in services_of(survey, lost) if not survey.serving(name))
+    return Trouble(trouble.cause, trouble.members, trouble.since, reason, advice, services=services)
+
+
+def _described(survey: Survey, group: TroubleGroup[Trouble], topics: list[Topic]) -> Described:
+    own = survey.node.name
+    # A member words its own faults. Clocks are compared by the observer.
+    is_members_text = traits_of(group.cause).is_local_fault and group.cause != TroubleCause.CLOCK
+    reason = with_observer(group.reason, first_few(group.members) if is_members_text else own)
+    services = sorted({name for trouble in (*group.troubles, *group.outages) for name in trouble.services})
+    lines = [with_observer(line, own) for line in group.own_reasons()]
+    lines += [group.describe_outages(), *(_advice_line(advice, own) for advice in group.advice)]
+    reported = Reported(group.cause, (*group.members,), (*services,), int(survey.wall_time_of(group.since)), reason)
+    if group.cause == TroubleCause.ISOLATED:  # These services may be unavailable.
+        topics = topics + [Topic("", OUTAGE, name) for name in services[:LOST_MAX]]
+    return Described(reported, [*filter(None, lines)], topics)
+
+
+def _advice_line(advice: Advice, own: str) -> str:
+    if advice[0].text == "run:":
+        advice = advise(f"on {own}, run:", *advice[1:])
+    return advice_text(
+        part if part.is_command else part._replace(text=with_observer(part.text, own)) for part in advice
+    )

@@ -1,0 +1,112 @@
+"""The rules that end a trouble. gossipd-handlers(7) lists them under the same names.
+
+The absence of a trouble proves nothing. An instance that was down is no longer a trouble when its machine dies, and a
+node that is cut off sees no outage. A topic is therefore over only if the member list shows one of the `ENDINGS` too.
+"""
+
+from __future__ import annotations
+
+from gossipd.core.alerting.holds import unsteady
+from gossipd.core.alerting.incidents import Fact, Outcome
+from gossipd.core.alerting.survey import SETTLE_S, Survey
+from gossipd.core.alerting.topics import CONTACT, INSTANCE, LOST, Topic
+from gossipd.model.stops import StopKind
+from gossipd.model.troubles import TroubleCause, traits_of
+
+GONE_S = 600.0  # For this long, a member that has left may be rebooting, and a forgotten one may be replaced.
+
+
+def back(survey: Survey, fact: Fact) -> bool:
+    """The member responds, and has had the time to share the faults that it has found in itself."""
+    name, aspect, service = fact.topic
+    member = survey.node.member(name)
+    if service or member is None or not survey.responds(name):
+        return False
+    return aspect in CONTACT or survey.now >= member.since + SETTLE_S
+
+
+def up(survey: Survey, fact: Fact) -> bool:
+    """The instance is up on a member that responds. Any instance ends an outage."""
+    name, _, service = fact.topic
+    if fact.topic.is_outage:
+        return _is_served(survey, service)
+    return name in survey.serving(service) and survey.responds(name)
+
+
+def subsided(survey: Survey, fact: Fact) -> bool:
+    """A mass failure has shrunk so far that the remaining members can be followed one by one."""
+    if not fact.topic.is_mass or survey.view.unlisted or survey.sightings.is_shown(Topic("", LOST)):
+        return False
+    return fact.topic.service not in survey.view.catalog or _is_served(survey, fact.topic.service)
+
+
+def gone(survey: Survey, fact: Fact) -> bool:
+    """The member was forgotten, or left some time ago without announcing a reboot."""
+    name = fact.topic.member
+    may_be_stranger = traits_of(fact.group.cause).prevents_joining and not fact.is_guess
+    return bool(name) and (_is_gone(survey, name) or (may_be_stranger and not survey.view.member(name)))
+
+
+def removed(survey: Survey, fact: Fact) -> bool:
+    """The service is no longer announced. If it went with its members, it first gets time for a replacement."""
+    name, _, service = fact.topic
+    catalog = survey.view.catalog
+    if name and service:
+        return survey.responds(name) and all(said.service != service for said in catalog.announced_by(name))
+    names = fact.group.members
+    if not fact.topic.is_outage or service in catalog or any(one in survey.node.departures.missing for one in names):
+        return False
+    if fact.group.cause == TroubleCause.OUTAGE and all(map(survey.responds, names)):
+        return True
+    has_waited = all(survey.now >= seen.shown_at + GONE_S for seen in survey.sightings.of([fact.topic]))
+    return has_waited and any(_is_gone(survey, one) or survey.responds(one) for one in names)
+
+
+def replaced(survey: Survey, fact: Fact) -> bool:
+    """The instance was part of an outage and is now drained or its member has departed, but another one is up."""
+    name, aspect, service = fact.topic
+    if aspect != INSTANCE or fact.group.cause != TroubleCause.OUTAGE or not _is_served(survey, service):
+        return False
+    return name in survey.view.departed or survey.view.is_taken_out(name, service)
+
+
+ENDINGS = (
+    (back, Outcome.RECOVERED),
+    (up, Outcome.RECOVERED),
+    (subsided, Outcome.RECOVERED),
+    (gone, Outcome.REMOVED),
+    (removed, Outcome.REMOVED),
+    (replaced, Outcome.REPLACED),
+)
+
+
+def outcome_of(survey: Survey, fact: Fact) -> Outcome:
+    """Return how a topic has ended at this moment, if it has."""
+    if survey.sightings.is_shown(fact.topic):
+        return Outcome.NONE
+    # The evidence of a removal expires, and not every member has it.
+    otherwise = Outcome.REMOVED if fact.outcome is Outcome.REMOVED else Outcome.NONE
+    return next((outcome for rule, outcome in ENDINGS if rule(survey, fact)), otherwise)
+
+
+def with_end(survey: Survey, fact: Fact) -> Fact:
+    """Return a fact with its end, if its topic has stayed away and this node is in a position to know that."""
+    topic, name = fact.topic, survey.node.name
+    seen = survey.sightings.get(topic)
+    if seen is None or seen.episodes.ended is None or unsteady(survey, seen):
+        return fact
+    is_local = name in survey.serving(topic.service) if topic.is_outage else topic.member == name
+    knows_since = survey.started_at if is_local and topic.aspect not in CONTACT else survey.sees_cluster_since
+    outcome = outcome_of(survey, fact) if survey.now >= knows_since + SETTLE_S else Outcome.NONE
+    return fact._replace(ended=int(survey.wall_time_of(seen.episodes.ended)), outcome=outcome) if outcome else fact
+
+
+def _is_served(survey: Survey, service: str) -> bool:
+    return any(map(survey.responds, survey.serving(service)))
+
+
+def _is_gone(survey: Survey, name: str) -> bool:
+    member = survey.view.member(name)
+    if member is None:  # A member that this node has never met, or has reaped after its failure, may well be down.
+        return name in survey.left or name in survey.node.serf.roster.pruned
+    return member.status == "left" and member.stop != StopKind.REBOOT and survey.now >= member.since + GONE_S

@@ -1,0 +1,133 @@
+"""The rules that hold a message back. gossipd-handlers(7) lists them under the same names.
+
+`TOPIC_HOLDS` keep a trouble out of all messages, and `MESSAGE_HOLDS` delay one that has something to say.
+`unsteady` keeps a trouble from ending.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from gossipd.core.alerting.incidents import Outcome
+from gossipd.core.alerting.messages import Message, State
+from gossipd.core.alerting.sightings import GATHER_S, Sighting
+from gossipd.core.alerting.survey import SETTLE_S, Survey
+from gossipd.core.alerting.topics import CONTACT, INSTANCE
+from gossipd.model.troubles import Trouble, TroubleCause
+
+RECOVERING_MEMBERS_MAX = 10  # The wait for further recoveries grows with the size of the incident up to this one.
+
+
+@dataclass(slots=True)
+class Affected:
+    """The members that have the same kind of topic, each with its trouble."""
+
+    aspect: str
+    service: str
+    troubles: dict[str, Trouble]
+
+
+def silenced(survey: Survey, kind: Affected) -> Iterable[str]:
+    """A silence covers the member or the service."""
+    scopes = {(silence.member, silence.service) for silence in survey.silences}
+    names = {name for name, service in scopes if service in ("", kind.service)}
+    if "" in names:
+        return kind.troubles
+    if scopes and not kind.service:
+        for name, trouble in kind.troubles.items():
+            is_own_loss = trouble.cause is TroubleCause.ISOLATED and survey.node.name in names
+            covered = (not scopes.isdisjoint([("", service), (name, service)]) for service in trouble.services)
+            if is_own_loss or (trouble.services and all(covered)):
+                names.add(name)
+    return names
+
+
+def drained(survey: Survey, kind: Affected) -> Iterable[str]:
+    """The member does not respond, but is drained as a whole and is not overdue after a reboot."""
+    names = survey.view.drained.intersection(kind.troubles) if kind.aspect in CONTACT else ()
+    return (name for name in names if kind.troubles[name].cause is not TroubleCause.REBOOT)
+
+
+def starting(survey: Survey, kind: Affected) -> Iterable[str]:
+    """The instance of a member that has just joined has not come up yet, and another one serves."""
+    if kind.aspect != INSTANCE or not survey.serving(kind.service):
+        return ()
+    names = survey.view.starting(kind.service, survey.now) - survey.named
+    earlier = (seen for seen in survey.sightings if seen.topic.service == kind.service) if names else ()
+    return names.difference(seen.topic.member for seen in earlier if not seen.shown.is_held)
+
+
+def restarted(survey: Survey, message: Message) -> bool:
+    """The daemon has just started, and cannot tell yet whether the troubles of an unsent alert still last."""
+    lasting = [fact.topic for draft in message.drafts for fact in draft.lasting]
+    settled_at = min(survey.sees_cluster_since, survey.started_at + SETTLE_S) + SETTLE_S
+    return survey.now < settled_at and bool(lasting) and not any(map(survey.sightings.is_shown, lasting))
+
+
+def recent(survey: Survey, message: Message) -> bool:
+    """An update would follow the last message of its incident too closely."""
+    return message.state is State.UPDATE and _age_s(survey, message.incident.reported_at) < GATHER_S
+
+
+def unsettled(survey: Survey, message: Message) -> bool:
+    """A member about which there is good news has another trouble that is not reported yet."""
+    return message.is_good_news and any(fact.topic.member in message.unsettled for fact in message.ended)
+
+
+def recovering(survey: Survey, message: Message) -> bool:
+    """A part of an incident has recovered, and more may follow. The end of an outage waits only briefly."""
+    if message.state is not State.UPDATE or not message.is_good_news:
+        return False
+    rest = survey.sightings.of(fact.topic for fact in message.incident.lasting)
+    if all(seen.episodes.is_over(survey.now + GATHER_S) for seen in rest):
+        return True
+    recovered = [fact for fact in message.ended if fact.outcome is Outcome.RECOVERED or not fact.topic.member]
+    if any(not fact.topic.member and _age_s(survey, fact.ended) >= GATHER_S for fact in recovered):
+        return False
+    wait_s = GATHER_S * max(1, min(len(message.incident.members), RECOVERING_MEMBERS_MAX))
+    # Whoever removes a member knows that, so it waits for the next message.
+    return not recovered or any(_age_s(survey, fact.ended) < wait_s for fact in recovered)
+
+
+def unsteady(survey: Survey, seen: Sighting) -> bool:
+    """The trouble has only just stopped, or it or the members that have recovered keep failing."""
+    if not seen.episodes.is_over(survey.now):
+        return True
+    name, _, service = seen.topic
+    names = survey.serving(service) if seen.topic.is_outage else {name} - survey.view.departed
+    return bool(names) and all(map(survey.is_flapping, names))
+
+
+TOPIC_HOLDS = (silenced, drained, starting)
+MESSAGE_HOLDS = (restarted, recent, unsettled, recovering)
+
+
+def held_members(survey: Survey, kind: Affected) -> set[str]:
+    return set[str]().union(*(rule(survey, kind) for rule in TOPIC_HOLDS))
+
+
+def is_held(survey: Survey, message: Message) -> bool:
+    return any(rule(survey, message) for rule in MESSAGE_HOLDS)
+
+
+def is_outage_silenced(survey: Survey, outage: Affected) -> bool:
+    """Return True if silences cover all members with the service. Nothing else holds an outage back."""
+    if not survey.silences:
+        return False
+    began = min(silence.since for silence in survey.silences)
+    providers = survey.view.catalog.providers(outage.service)
+    names = [one.name for one in providers if one.status != "left" or one.since >= began] or [*outage.troubles]
+    everyone = Affected(outage.aspect, outage.service, dict.fromkeys(names, next(iter(outage.troubles.values()))))
+    return set(silenced(survey, everyone)).issuperset(names)
+
+
+def is_excused(survey: Survey, seen: Sighting) -> bool:
+    """Return True for a brief trouble that was due to planned work, or to members that are known to come and go."""
+    name, aspect, service = seen.topic
+    has_stopped = aspect == INSTANCE and survey.view.is_taken_out(name, service)
+    return seen.shown.is_held or seen.shown.is_planned or has_stopped or all(map(survey.is_flapping, seen.members))
+
+
+def _age_s(survey: Survey, wall_time: float) -> float:
+    return abs(survey.wall_time - wall_time)  # The clock of another member may be ahead.

@@ -1,0 +1,92 @@
+"""What the ledger consists of. All times are in Unix seconds, and 0 stands for none.
+
+An *incident* has an ID and the picture that was last told under it. A *draft* is an incident of which nothing has been
+sent. It holds news until a run succeeds.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import IntEnum
+from functools import cached_property
+from typing import NamedTuple
+
+from gossipd.core.alerting.topics import Topic
+from gossipd.core.wire.codec import NAME_MAX
+from gossipd.model.troubles import TroubleCause, traits_of
+
+NAMES_MAX = 8
+REASON_MAX = NAME_MAX
+"""A recorded group has this many members and services, and this many characters. Its facts have the other names."""
+
+
+class Reported(NamedTuple):
+    """What a message says about one group of troubles. It has no advice, which is never taken from a peer."""
+
+    cause: str
+    members: tuple[str, ...]
+    services: tuple[str, ...]
+    since: int
+    reason: str
+    unnamed: int = 0  # The number of further members.
+
+    @property
+    def services_down(self) -> tuple[str, ...]:
+        """The services that have no instance left because of these troubles."""
+        return () if traits_of(self.cause).is_local_fault or self.cause == TroubleCause.SERVICE else self.services
+
+    def shortened(self) -> Reported:
+        return self._replace(
+            members=self.members[:NAMES_MAX],
+            services=self.services[:NAMES_MAX],
+            reason=self.reason[:REASON_MAX],
+            unnamed=self.unnamed + len(self.members[NAMES_MAX:]),
+        )
+
+
+class Outcome(IntEnum):
+    """How a topic has ended. The numbers are part of the protocol."""
+
+    NONE = 0
+    RECOVERED = 1
+    REMOVED = 2
+    REPLACED = 3  # The instance is out of use, and another one has ended its outage.
+
+
+class Fact(NamedTuple):
+    """One topic in an incident."""
+
+    topic: Topic
+    group: Reported  # The words for it when it became due.
+    witness: str  # Members may see different troubles, so this one finds the end, as long as it can.
+    ended: int = 0
+    outcome: Outcome = Outcome.NONE
+    is_cleared: bool = False  # An update has told its end.
+
+    @property
+    def is_guess(self) -> bool:
+        """True if the witness reached no member, and could not tell whose fault that was."""
+        return self.group.cause == TroubleCause.ISOLATED
+
+
+@dataclass(frozen=True)
+class Incident:
+    id: str
+    began: int
+    reported_at: int  # When the last message was sent or, for a draft, when it became due.
+    revision: int = 0  # This is 0 for a draft and 1 after the alert. Each update with bad news raises it.
+    version: int = 0  # A Lamport time, which every change raises.
+    facts: tuple[Fact, ...] = ()  # Without any, it is closed.
+
+    @cached_property
+    def lasting(self) -> list[Fact]:
+        return [fact for fact in self.facts if not fact.outcome]
+
+    @cached_property
+    def uncleared(self) -> list[Fact]:
+        """The facts that last as far as the reader knows."""
+        return [fact for fact in self.facts if not fact.is_cleared]
+
+    @cached_property
+    def members(self) -> set[str]:
+        return {fact.topic.member for fact in self.uncleared} - {""}

@@ -1,0 +1,175 @@
+"""The encoded ledger: a JSON array with an object for each incident.
+
+Versions before 0.3 read the same objects, so a cluster shares one ledger during an upgrade. They drop the key
+`incident`, and follow `subjects` instead, which are checksums. Version 0.1 knows no drafts, so a draft is wrapped in a
+closed incident with another ID.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Any
+
+from gossipd.base.text import to_bytes, to_text
+from gossipd.core.alerting.incidents import REASON_MAX, Fact, Incident, Outcome, Reported
+from gossipd.core.alerting.topics import BOOTED, DIED, IMPAIRED, INSTANCE, LOST, OUTAGE, TOPICS_MAX, Topic, means_loss
+from gossipd.core.serf.ledger_exchange import BYTES_MAX, PACKED_BYTES_MAX
+from gossipd.core.wire.reasons import BAD_FIELD, TOO_LARGE
+from gossipd.errors import WireError
+from gossipd.model.troubles import TroubleCause, traits_of
+
+NUMBER_MAX = 2**35
+_WRAPPER_SUFFIX = "-unsent"
+
+
+def encode_ledger(incidents: Iterable[Incident]) -> bytes:
+    """Return as many of the incidents as fit both limits of the exchange. The first ones have precedence."""
+    records = [json.dumps(_record(one), separators=(",", ":")).encode() for one in incidents]
+    bytes_max = BYTES_MAX
+    while len(zlib.compress(encoded := b"[%b]" % b",".join(_fitting(records, bytes_max)))) > PACKED_BYTES_MAX:
+        bytes_max = len(encoded) * 3 // 4
+    return encoded
+
+
+def _fitting(records: list[bytes], bytes_max: int) -> Iterator[bytes]:
+    room = bytes_max - len(b"[")
+    for record in records:
+        if len(record) < room:
+            room -= len(record) + len(b",")
+            yield record
+
+
+def _record(incident: Incident) -> dict[str, object]:
+    rows: dict[Reported, dict[tuple[object, ...], list[str]]] = {}
+    for fact in incident.facts:
+        row = fact.topic.aspect, fact.topic.service, fact.witness, fact.ended, fact.outcome, fact.is_cleared
+        rows.setdefault(fact.group, {}).setdefault(row, []).append(fact.topic.member)
+    ended = 0 if incident.lasting else max((fact.ended for fact in incident.facts), default=0)
+    details = [[group.unnamed, [[*row, names] for row, names in alike.items()]] for group, alike in rows.items()]
+    record = {
+        "id": incident.id,
+        "sender": incident.facts[0].witness if incident.facts else "",
+        "version": incident.version,
+        "subjects": sorted({key for fact in incident.facts for key in _subjects(fact)}),
+        "groups": [[one.cause, one.members, one.services, one.since, one.reason] for one in rows],
+        "times": [incident.reported_at, ended],
+        "incident": [incident.began, incident.revision, details],
+    }
+    wrapper = {"id": incident.id + _WRAPPER_SUFFIX, "sender": "", "version": 0, "subjects": [], "groups": []}
+    return record if incident.revision else wrapper | {"unsent": record}
+
+
+def _subjects(fact: Fact) -> list[int]:
+    """Return the subjects that earlier versions see in a fact."""
+    member, aspect, service = fact.topic
+    if aspect == OUTAGE:
+        instances = (_subject(name, f"{INSTANCE} {service}") for name in fact.group.members)
+        return [_subject("", f"{OUTAGE} {service}"), _subject("", f"unplanned {service}"), *instances]
+    if aspect in (LOST, DIED, BOOTED):
+        kind = "lost" if fact.is_guess else "failure"
+        return [_subject(member, "contact"), _subject(member, kind)]
+    return [_subject(member, "contact" if aspect == IMPAIRED else f"{aspect} {service}".rstrip())]
+
+
+def _subject(member: str, aspect: str) -> int:
+    return zlib.crc32(to_bytes(f"{aspect}\n{member}"))
+
+
+def decode_ledger(encoded: bytes, incidents_max: int, facts_max: int) -> list[Incident]:
+    """Return the first incidents of a ledger. Raises WireError."""
+    if len(encoded) > BYTES_MAX:
+        raise WireError(TOO_LARGE, "record of alerts")
+    incidents = []
+    try:
+        for record in json.loads(encoded)[:incidents_max]:
+            is_draft = "unsent" in record
+            # An earlier version may have emptied the wrapper.
+            if facts_max and (is_draft or not _text(record["id"]).endswith(_WRAPPER_SUFFIX)):
+                incidents.append(_incident(record["unsent"] if is_draft else record, is_draft, facts_max))
+                facts_max -= len(incidents[-1].facts)
+    except (ValueError, TypeError, LookupError, RecursionError):
+        raise WireError(BAD_FIELD, "record of alerts") from None
+    return incidents
+
+
+def _incident(record: Any, is_draft: bool, facts_max: int) -> Incident:
+    groups = [*map(_group, record["groups"])]
+    reported_at, ended = map(_number, record.get("times", (0, 0)))
+    version = _number(record["version"])
+    if "incident" in record:
+        began, revision, details = record["incident"]
+        facts = _facts(groups, details)
+    else:
+        began = min((group.since for group in groups), default=0)
+        revision = 0 if is_draft else 1
+        version = 0 if groups else version  # A copy that has not passed through an earlier version is more exact.
+        ended = ended if is_draft else 0  # A sent alert keeps the time of an end that did not hold.
+        facts = _converted_facts(groups, set(record["subjects"]), _text(record["sender"]), ended)
+    kept = sorted({fact.topic: fact for fact in islice(facts, facts_max)}.values())
+    return Incident(_text(record["id"]), _number(began), reported_at, _number(revision), version, tuple(kept))
+
+
+def _facts(groups: list[Reported], details: Any) -> Iterator[Fact]:
+    for group, (unnamed, rows) in zip(groups, details, strict=True):
+        short = group._replace(unnamed=_number(unnamed)).shortened()
+        for aspect, service, witness, ended, outcome, is_cleared, names in rows:
+            kind = _text(aspect), _text(service)
+            rest = _text(witness), _number(ended), Outcome(outcome), bool(is_cleared and outcome)
+            yield from (Fact(Topic(_text(name), *kind), short, *rest) for name in names)
+
+
+def _converted_facts(groups: list[Reported], subjects: set[int], sender: str, ended: int) -> Iterator[Fact]:
+    """Return the facts of an earlier version's alert. Those that have lost their subjects are left out."""
+    outcome = Outcome.RECOVERED if ended else Outcome.NONE
+    pairs = ((group, _without_output(group).shortened()) for group in groups)
+    facts = (Fact(topic, short, sender, ended, outcome) for group, short in pairs for topic in _topics(group, subjects))
+    named = [*islice(facts, TOPICS_MAX)]
+    return iter([fact for fact in named if _subjects(fact)[0] in subjects] or named)
+
+
+def _topics(group: Reported, subjects: set[int]) -> Iterator[Topic]:
+    traits = traits_of(group.cause)
+    yield from (Topic("", OUTAGE, name) for name in group.services_down)
+    for name in group.members:
+        if traits.is_local_fault:
+            yield Topic(name, group.cause)
+        elif traits.concerns_service:
+            yield from (Topic(name, INSTANCE, service) for service in group.services)
+        else:
+            if not means_loss(group.cause):
+                yield Topic(name, IMPAIRED)
+            if means_loss(group.cause) or _subject(name, "failure") in subjects:
+                yield Topic(name, LOST)
+
+
+def _without_output(group: Reported) -> Reported:
+    """Remove the output of a check, or the command of a seed, which version 0.1 has put into a reason."""
+    if group.cause in (TroubleCause.SERVICE, TroubleCause.OUTAGE):
+        before, _, rest = group.reason.partition(" (")
+        return group._replace(reason=before + (rest.rpartition(")")[2] if len(group.reason) < REASON_MAX else ""))
+    is_command = group.cause == TroubleCause.SEEDS and "exec:" in group.reason
+    return group._replace(reason="alone, cannot join its seeds") if is_command else group
+
+
+def _group(record: object) -> Reported:
+    match record:
+        case [cause, [*members], [*services], since, reason] if members:
+            names = tuple(map(_text, members)), tuple(map(_text, services))
+            return Reported(_text(cause), *names, _number(since), _text(reason))
+    raise ValueError(record)
+
+
+def _number(value: object) -> int:
+    if not isinstance(value, int):
+        raise ValueError(value)
+    return max(0, min(value, NUMBER_MAX))
+
+
+def _text(value: object) -> str:
+    """Return `value` if it is a string that could have come from the network. Raises ValueError."""
+    if not isinstance(value, str):
+        raise ValueError(value)
+    return to_text(to_bytes(value[:REASON_MAX]))

@@ -1,0 +1,48 @@
+"""The topics of alerts: the few coarse statements of which the picture of a cluster consists.
+
+A trouble changes its cause, wording and members as the diagnosis learns more. Only a new topic is news.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from gossipd.model.troubles import TroubleCause, traits_of
+
+# The cause of each local fault is an aspect too. All are part of the protocol.
+LOST = "lost"  # The member does not respond.
+DIED = "died"  # Since its loss was recorded, its machine has stopped responding too.
+BOOTED = "booted"  # Since its loss was recorded, its machine has returned without gossipd.
+IMPAIRED = "impaired"  # It is still a member, but the contact with it is poor.
+INSTANCE = TroubleCause.SERVICE.value
+OUTAGE = TroubleCause.OUTAGE.value
+CONTACT = (LOST, DIED, BOOTED, IMPAIRED)
+
+TOPICS_MAX = 1000
+"""So many topics of members are followed one by one. This bounds the time for an observation, and the ledger."""
+
+
+class Topic(NamedTuple):
+    """Without a member, it is an outage or a *mass failure*, which stands for more topics than there is room for."""
+
+    member: str
+    aspect: str
+    service: str = ""
+
+    @property
+    def mass(self) -> Topic:
+        """The mass failure that can stand for this topic."""
+        return Topic("", self.aspect, "" if self.aspect == OUTAGE else self.service)
+
+    @property
+    def is_mass(self) -> bool:
+        return not self.member and not self.is_outage
+
+    @property
+    def is_outage(self) -> bool:
+        return self.aspect == OUTAGE and bool(self.service)
+
+
+def means_loss(cause: str) -> bool:
+    """Return True if the members of such a trouble do not respond, whatever their status."""
+    return traits_of(cause).may_be_gone or cause == TroubleCause.ISOLATED

@@ -1,0 +1,60 @@
+"""Finds the instances that are up at the moment, but keep failing."""
+
+from __future__ import annotations
+
+from gossipd.core.serf.tags import decode_services
+from gossipd.core.services.troubles import TROUBLES_MAX
+from gossipd.core.swim.table import Member
+from gossipd.model.advice import advise, command, shell_word
+from gossipd.model.episodes import EPISODES_UNSTEADY, Episodes
+from gossipd.model.services.tags import ServiceState
+from gossipd.model.troubles import Trouble, TroubleCause
+
+MEMBERS_MAX = 500  # The failures of so many members are counted. The one that has not changed for longest gives way.
+
+
+class Recurrence:
+    """Counts the failures of each instance. A drain or a departure starts the count anew."""
+
+    def __init__(self, long_s: float) -> None:
+        """A failure of `long_s` is too long for a deploy."""
+        self._long_s = long_s
+        self._episodes: dict[str, dict[str, Episodes]] = {}  # By member and service.
+
+    def note_change(self, name: str, member: Member | None, now: float) -> None:
+        earlier = self._episodes.pop(name, {})
+        current = {}
+        for said in decode_services(member.meta) if member and member.status == "alive" else ():
+            episodes = earlier.get(said.service)
+            if episodes and episodes.is_forgotten(now):
+                episodes = None
+            if said.state is ServiceState.DOWN:
+                current[said.service] = episodes or Episodes(now, now)
+                current[said.service].resume(now)
+            elif said.state is ServiceState.UP and episodes:
+                current[said.service] = episodes
+                if episodes.ended is None:
+                    episodes.was_reported |= episodes.is_lasting or now >= episodes.began + self._long_s
+                    episodes.end(now)
+        if current:
+            self._episodes[name] = current
+        if len(self._episodes) > MEMBERS_MAX:
+            del self._episodes[next(iter(self._episodes))]
+
+    def troubles(self, now: float) -> list[Trouble]:
+        """Return a trouble for each service with instances that are between two failures."""
+        by_service: dict[str, dict[str, float]] = {}
+        for name, services in self._episodes.items():
+            for service, episodes in services.items():
+                is_repeated = episodes.was_reported and episodes.count >= EPISODES_UNSTEADY
+                if is_repeated and episodes.ended is not None and not episodes.is_over(now):
+                    by_service.setdefault(service, {})[name] = episodes.first_began
+        return [_trouble(service, by_service[service]) for service in sorted(by_service)[:TROUBLES_MAX]]
+
+
+def _trouble(service: str, began: dict[str, float]) -> Trouble:
+    names = tuple(sorted(began))
+    reason = f"{service} keeps failing, but is up at the moment"
+    advice = advise(f"on {shell_word(names[0])}, run:", command("journalctl -e"))
+    since = min(began.values())
+    return Trouble(TroubleCause.RECURRING, names, since, reason, advice, advice_member=names[0], services=(service,))

@@ -1,0 +1,232 @@
+"""Whole incidents: what the person on call reads, and when. These are quick enough for `make test`."""
+
+from fnmatch import fnmatch
+
+import pytest
+
+from gossipd.core.alerting import endings, holds, picture, view
+from tests.sim.faults import check
+from tests.sim.histories.alerts import AlertFleet
+from tests.sim.histories.checker import new_world, play_steps
+from tests.support.processes import ROOT
+
+START = "new a b c; wait 25; "  # The service db is on c, and web on all others. Everything is repaired at the end.
+DB_REFUSES = "Trouble: db is unavailable; c: db is down: connection refused; no instance is up"
+C_IS_DOWN = "Trouble: db is unavailable; c: its machine or its network is down"
+C_IS_DOWN_TOO = "Trouble: db is still unavailable; c: its machine or its network is down"
+A_REFUSES = "Trouble: a: web is down: connection refused"
+DB_IS_BACK = "All clear: db is available; *; it lasted *"
+
+# Each subject comes with the time by which it must have been sent, counted from the end of START.
+INCIDENTS = {
+    "a deploy and a reboot": ("service a; wait 9; service a; reboot b; wait 30", {}),
+    "a power cut": ("cut c; wait 60", {45: C_IS_DOWN, 80: "All clear: db is available; c is back; it lasted 5?s"}),
+    "the database returns first from a split": (
+        "new d e; wait 10; mail c d e; split c d e; wait 60; split d e; wait 70",
+        {
+            65: "Trouble: db is unavailable; c, d, e: stopped responding at about the same time",
+            115: "Update: db is available; c is back; still open: d, e: *",
+            170: "All clear: d, e are back; *",
+        },
+    ),
+    "a machine boots without its database": (
+        "cut c; wait 50; start c; service c; wait 50",
+        {45: C_IS_DOWN, 90: "Trouble: db is still unavailable; c: *refused*; c is back", 120: DB_IS_BACK},
+    ),
+    "a machine boots without its daemon": (
+        "cut c; wait 50; boot c; wait 110",
+        {45: C_IS_DOWN, 160: "Trouble: db is still unavailable; c: gossipd is not running", 180: DB_IS_BACK},
+    ),
+    "the database fails and then its machine": (
+        "service c; wait 50; cut c; wait 50",
+        {40: DB_REFUSES, 95: C_IS_DOWN_TOO, 120: DB_IS_BACK},
+    ),
+    "the daemon is killed and then its machine": (
+        "kill c; wait 50; unplug c; wait 110",
+        {45: "Trouble: db is unavailable; c: gossipd is not running", 160: C_IS_DOWN_TOO, 180: DB_IS_BACK},
+    ),
+    "a dead machine is forgotten and replaced": (
+        "cut c; wait 50; forget a c; wait 90; new c",
+        {45: C_IS_DOWN, 160: DB_IS_BACK},
+    ),
+    "an instance fails beside a silenced one": (
+        "silence c 900 a; service a; wait 9; service b; wait 50; service b; wait 30",
+        {50: "Trouble: web is unavailable; *", 80: "All clear: web is available; *; still open: a: * (silenced)"},
+    ),
+    "one of two instances recovers": (
+        "service a; wait 40; service b; wait 40; service b; wait 50",
+        {
+            40: A_REFUSES,
+            80: "Trouble: web is unavailable; *",
+            120: "Update: web is available; web is up on b; still open: a: web is down: connection refused",
+            150: "All clear: web is up on a; it lasted 2m10s",
+        },
+    ),
+    "a broken instance is drained and another takes over": (
+        "drain a; wait 5; service b; wait 50; drain a; drain b; wait 30",
+        {45: "Trouble: web is unavailable; b: *", 75: "All clear: web is available; it lasted 50s"},
+    ),
+    "a crash loop": ("flap a 7 5 25", {130: f"{A_REFUSES}; this keeps happening", 230: "All clear: web is up on a; *"}),
+    "a trouble comes and goes while the mail fails": (
+        "service a; wait 40; mail *; service c; wait 40; service c; wait 15; mail; wait 40",
+        {
+            40: A_REFUSES,
+            135: "Trouble (late, already over): db is unavailable; *; still open: a: *",
+            155: "All clear: web is up on a; *",
+        },
+    ),
+}
+
+
+def mails_of(history):
+    fleet = AlertFleet(new_world(1))
+    play_steps(fleet, history)
+    return [mail.document | {"at": mail.at - 25} for mail in fleet.promises.mails]
+
+
+def fleet_after(history):
+    fleet = AlertFleet(new_world(1))
+    for step in history.split(";"):
+        fleet.apply(step)
+    return fleet
+
+
+@pytest.mark.parametrize("name", INCIDENTS)
+def test_an_incident_is_told_in_time_and_under_one_id(name):
+    history, expected = INCIDENTS[name]
+    mails = mails_of(f"updates; {START}{history}")
+    sent = [(mail["at"], mail["summary"]) for mail in mails]
+    assert len(sent) == len(expected) and len({mail["id"] for mail in mails}) <= 1, sent
+    for (at, subject), (limit, pattern) in zip(sent, expected.items(), strict=True):
+        assert at <= limit and fnmatch(subject, pattern), sent
+
+
+@pytest.mark.parametrize("name", ["a machine boots without its database", "one of two instances recovers"])
+def test_a_handler_without_updates_gets_one_alert_and_one_all_clear_for_each_id(name):
+    states = {}
+    for mail in mails_of(START + INCIDENTS[name][0]):
+        states.setdefault(mail["id"], []).append(mail["state"])
+    assert [*states.values()] == [["begun", "over"]] * 2
+
+
+TWO_OUTAGES = "service c; wait 40; service c; wait 30; " * 2
+TWO_POWER_CUTS = "new d; wait 9; drain a; drain d; wait 5; cut b; wait 50; start b; wait 30; cut b; wait 60; "
+
+# Each of these ends with one message that must be sent before anything else is repaired.
+SECOND_FAULTS = {
+    "a failure follows a loss of contact": ("split a; wait 60; heal; wait 8; cut c; wait 50", f"{C_IS_DOWN}*"),
+    "one machine stays off after a blackout": (
+        "cut a b c; wait 30; start a; wait 60; start b; wait 50",
+        "Trouble: db is unavailable; c: not seen since *",
+    ),
+    "an instance fails in the pause of an outage": (f"{TWO_OUTAGES}service a; wait 40", A_REFUSES),
+    "a machine boots without its daemon and dies again": (
+        "cut b; wait 50; boot b; wait 130; unplug b; wait 130",
+        "Trouble: b: its machine or its network is down",
+    ),
+    "an outage returns beside a machine that has died twice": (
+        f"{TWO_POWER_CUTS}drain a; wait 740; drain a; wait 40",
+        "Trouble: web is unavailable; *",
+    ),
+    "a member starts alone with an outdated record": (
+        "service c; wait 50; poweroff b; wait 10; service c; wait 30; split b; start b; wait 50",
+        "Trouble: db may be unavailable; b has lost contact with a and c; *",
+    ),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("setting", ["", "updates; "])
+@pytest.mark.parametrize("name", SECOND_FAULTS)
+def test_an_earlier_message_neither_hides_nor_distorts_the_next_fault(name, setting):
+    history, pattern = SECOND_FAULTS[name]
+    fleet = fleet_after(setting + START + history)
+    since = fleet._world.now - float(history.split()[-1])
+    subjects = [mail.document["summary"] for mail in fleet.promises.mails if mail.at > since]
+    assert sum(fnmatch(subject, pattern) for subject in subjects) == 1, subjects
+
+
+def test_a_relapse_cancels_an_all_clear_that_could_not_be_sent():
+    history = "new c; wait 25; service c; wait 50; mail *; service c; wait 30; service c; wait 50; mail; wait 100"
+    assert [mail["state"] for mail in mails_of(history)] == ["begun", "over"]
+
+
+def test_a_machine_that_returns_without_its_instance_is_not_all_clear():
+    last = fleet_after(START + "cut a; wait 50; start a; service a; wait 50").promises.mails[-1].document
+    assert last["state"] == "over" and last["summary"].startswith("Update: a is back; still open: a: web is down")
+
+
+def test_a_drained_instance_is_not_said_to_be_down():
+    _, second, *_ = mails_of(f"updates; {START}service a; wait 40; drain a; service c; wait 40")
+    assert "a: drained or stopped (was: web is down: connection refused)" in second["text"]
+
+
+def test_an_outage_names_the_drained_instance_and_has_its_own_duration():
+    begun, update, _ = mails_of(f"updates; {START}drain a; wait 5; service b; wait 50; drain a; wait 50")
+    assert "web is drained on a; to use it again, on a, run: gossipctl undrain" in begun["groups"][0]["details"]
+    assert "The outage of web lasted 50s," in update["text"]
+
+
+def test_an_unsent_alert_whose_trouble_ends_during_a_restart_is_not_sent_as_lasting():
+    begun, _ = mails_of("new c; wait 25; mail *; service c; wait 40; service c; restart c; mail")
+    assert begun["summary"].startswith("Trouble (late, already over): db is unavailable")
+
+
+@pytest.mark.parametrize(("dependent", "cause"), ["ac", "ca"])
+def test_a_cascade_quotes_the_service_that_does_not_respond(monkeypatch, dependent, cause):
+    def tag(machine):
+        reason = "http-500" if machine.name == dependent else "refused"
+        return {f"service:{machine.service}": "80" if machine.is_healthy else f"80:down:{reason}"}
+
+    monkeypatch.setattr("tests.sim.histories.fleet.service_tag", tag)
+    begun, _ = mails_of("new a c; wait 25; service a; wait 2; service c; wait 40")
+    assert fnmatch(begun["summary"], f"Trouble: db, web are unavailable; {cause}: *refused*")
+
+
+@pytest.mark.parametrize(("failure", "repair"), [("service", "service"), ("kill", "start")])
+def test_a_mass_failure_names_all_members_and_hands_over_to_those_that_remain(monkeypatch, failure, repair):
+    monkeypatch.setattr(picture, "TOPICS_MAX", 4)
+    monkeypatch.setattr(view, "CHANGES_MAX", 2)
+    history = f"{failure} b; {failure} d; {failure} e; wait 50; {repair} b; wait 20; {repair} d; wait 50"
+    begun, update, over = mails_of(f"updates; new a b c d e; wait 25; {history}")
+    assert begun["groups"][0]["members"] == ["b", "d", "e"] and over["groups"][0]["members"] == ["e"]
+    assert fnmatch(update["summary"], "Update: most affected * have recovered or are gone; still open: e: *")
+
+
+@pytest.mark.parametrize(("limit", "value"), [("SERVICES_MAX", 0), ("NAME_BYTES", 1)])
+def test_too_many_services_or_too_long_names_are_a_mass_failure(monkeypatch, limit, value):
+    monkeypatch.setattr(picture, "TOPICS_MAX", 4)
+    monkeypatch.setattr(picture, limit, value)
+    begun, over = mails_of(START + "service a; wait 40")
+    assert begun["summary"] == A_REFUSES and over["summary"].startswith("All clear: the affected ")
+
+
+@pytest.mark.parametrize(
+    ("history", "causes"),
+    [
+        ("kill b; wait 20", ["crash"]),
+        ("kill b; wait 20; unplug b; wait 5", ["down"]),
+        ("kill b; wait 20; unplug b; wait 70; boot b; wait 9", ["crash"]),
+        ("flap b 4 5 25", []),
+        ("flap b 5 5 25", ["recurring"]),
+        ("flap b 5 5 25; wait 15", []),
+        ("flap b 5 5 25; drain b; wait 1; drain b; wait 1", []),
+        ("flap b 2 35 15", []),
+        ("flap b 3 35 15", ["recurring"]),
+    ],
+)
+def test_status_agrees_with_the_alerts(history, causes):
+    fleet = fleet_after(START + history)
+    check(fleet._world, "a", within_s=10.0)
+    assert [trouble.cause for trouble in fleet._processes["a"].troubles()] == causes
+
+
+def test_status_counts_the_failures_of_a_limited_number_of_members(monkeypatch):
+    monkeypatch.setattr("gossipd.core.services.recurrence.MEMBERS_MAX", 1)
+    assert not fleet_after(START + "flap b 5 1 9; flap c 1 1 1")._processes["a"].troubles()
+
+
+def test_the_manual_lists_the_rules():
+    manual = (ROOT / "man/gossipd-handlers.7").read_text()
+    rules = [*holds.TOPIC_HOLDS, *holds.MESSAGE_HOLDS, holds.unsteady, *(rule for rule, _ in endings.ENDINGS)]
+    assert [rule.__name__ for rule in rules if f".It Sy {rule.__name__} " not in manual] == []
