@@ -7,7 +7,7 @@ import pytest
 from gossipd.core.alerting import endings, holds, picture, view
 from tests.sim.faults import check
 from tests.sim.histories.alerts import AlertFleet
-from tests.sim.histories.checker import new_world, play_steps
+from tests.sim.histories.checker import check_alerts, new_world, play_steps
 from tests.support.processes import ROOT
 
 START = "new a b c; wait 25; "  # The service db is on c, and web on all others. Everything is repaired at the end.
@@ -64,7 +64,7 @@ INCIDENTS = {
     ),
     "a broken instance is drained and another takes over": (
         "drain a; wait 5; service b; wait 50; drain a; drain b; wait 30",
-        {45: "Trouble: web is unavailable; b: *", 75: "All clear: web is available; it lasted 50s"},
+        {45: "Trouble: web is unavailable; b: *", 75: "All clear: web is available; web is up on a; it lasted 50s"},
     ),
     "a crash loop": ("flap a 7 5 25", {130: f"{A_REFUSES}; this keeps happening", 230: "All clear: web is up on a; *"}),
     "a trouble comes and goes while the mail fails": (
@@ -78,8 +78,8 @@ INCIDENTS = {
 }
 
 
-def mails_of(history):
-    fleet = AlertFleet(new_world(1))
+def mails_of(history, seed=1):
+    fleet = AlertFleet(new_world(seed))
     play_steps(fleet, history)
     return [mail.document | {"at": mail.at - 25} for mail in fleet.promises.mails]
 
@@ -144,6 +144,33 @@ def test_an_earlier_message_neither_hides_nor_distorts_the_next_fault(name, sett
     since = fleet._world.now - float(history.split()[-1])
     subjects = [mail.document["summary"] for mail in fleet.promises.mails if mail.at > since]
     assert sum(fnmatch(subject, pattern) for subject in subjects) == 1, subjects
+
+
+def test_an_outage_that_only_the_silent_side_of_a_split_saw_is_not_sent():
+    mails = mails_of(f"updates; {START}new d; wait 9; mail c d; split c d; wait 50; service d; wait 50; heal; wait 40")
+    assert fnmatch(mails[1]["summary"], "Trouble (late): d: web is down: connection refused*")
+
+
+@pytest.mark.parametrize(("seconds", "seed"), [(43, 43), (73, 4)])
+def test_an_attempt_that_meets_the_end_of_a_split_waits_for_the_other_side(seconds, seed):
+    mails = mails_of(f"new a b c d e; wait 25; mail c d; split c d; wait {seconds}; heal; mail; wait 30", seed)
+    assert [mail["state"] for mail in mails] == ["begun", "over"]
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        "new c; service c; wait 5; service c; wait 20; flap c 4 5 25",
+        START + "poweroff a; wait 9; split a; start a; service a; wait 2; heal; wait 60",
+    ],
+)
+def test_the_start_of_a_service_is_no_failure_even_before_another_instance_is_known(history):
+    assert mails_of(history) == []
+
+
+@pytest.mark.slow
+def test_an_all_clear_does_not_list_as_open_what_another_member_has_found_to_be_over():
+    check_alerts("new a b; wait 5; stop a; service b; start a; wait 90; service a; service a; flap a 6 50 20", 100220)
 
 
 def test_a_relapse_cancels_an_all_clear_that_could_not_be_sent():

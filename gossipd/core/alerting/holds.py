@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from gossipd.core.alerting.incidents import Outcome
 from gossipd.core.alerting.messages import Message, State
-from gossipd.core.alerting.sightings import GATHER_S, Sighting
+from gossipd.core.alerting.sightings import GATHER_S, Sighting, are_returning
 from gossipd.core.alerting.survey import SETTLE_S, Survey
 from gossipd.core.alerting.topics import CONTACT, INSTANCE
 from gossipd.model.troubles import Trouble, TroubleCause
@@ -51,11 +51,7 @@ def drained(survey: Survey, kind: Affected) -> Iterable[str]:
 
 def starting(survey: Survey, kind: Affected) -> Iterable[str]:
     """The instance of a member that has just joined has not come up yet, and another one serves."""
-    if kind.aspect != INSTANCE or not survey.serving(kind.service):
-        return ()
-    names = survey.view.starting(kind.service, survey.now) - survey.named
-    earlier = (seen for seen in survey.sightings if seen.topic.service == kind.service) if names else ()
-    return names.difference(seen.topic.member for seen in earlier if not seen.shown.is_held)
+    return survey.starting(kind.service) if kind.aspect == INSTANCE and survey.serving(kind.service) else ()
 
 
 def restarted(survey: Survey, message: Message) -> bool:
@@ -63,6 +59,12 @@ def restarted(survey: Survey, message: Message) -> bool:
     lasting = [fact.topic for draft in message.drafts for fact in draft.lasting]
     settled_at = min(survey.sees_cluster_since, survey.started_at + SETTLE_S) + SETTLE_S
     return survey.now < settled_at and bool(lasting) and not any(map(survey.sightings.is_shown, lasting))
+
+
+def returning(survey: Survey, message: Message) -> bool:
+    """The lost members of an unsent alert have just been heard from, and may have reported the split themselves."""
+    lasting = (fact.topic for draft in message.drafts for fact in draft.lasting)
+    return are_returning(survey.sightings.of(lasting), survey.now)
 
 
 def recent(survey: Survey, message: Message) -> bool:
@@ -100,7 +102,7 @@ def unsteady(survey: Survey, seen: Sighting) -> bool:
 
 
 TOPIC_HOLDS = (silenced, drained, starting)
-MESSAGE_HOLDS = (restarted, recent, unsettled, recovering)
+MESSAGE_HOLDS = (restarted, returning, recent, unsettled, recovering)
 
 
 def held_members(survey: Survey, kind: Affected) -> set[str]:

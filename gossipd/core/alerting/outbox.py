@@ -21,7 +21,7 @@ from gossipd.core.alerting.messages import Message, State
 from gossipd.core.alerting.reports import Report, report_of
 from gossipd.core.alerting.sightings import Sighting, due_news
 from gossipd.core.alerting.survey import Survey
-from gossipd.core.alerting.topics import IMPAIRED, LOST, Topic, means_loss
+from gossipd.core.alerting.topics import IMPAIRED, LOST, OUTAGE, Topic, means_loss
 from gossipd.model.incidents import GAP_MAX_S
 from gossipd.model.trouble_groups import RECENT_S
 from gossipd.model.troubles import TroubleCause, traits_of
@@ -216,9 +216,10 @@ class Outbox:
             ledger.put(*shortened)
 
     def _is_mistaken(self, fact: Fact, lost: dict[str, Fact]) -> bool:
-        """Return True for a loss that was seen during a split whose other side has reported it, or need not."""
+        """Return True for a loss or an outage seen during a split whose other side has reported that, or need not."""
         survey, group = self._survey, fact.group
-        if not means_loss(group.cause) or survey.lost or survey.sightings.is_shown(fact.topic):
+        needs_contact = means_loss(group.cause) or fact.topic.aspect in (LOST, OUTAGE)
+        if not needs_contact or survey.lost or survey.sightings.is_shown(fact.topic):
             return False
         if (cut := lost.get(fact.witness)) and cut.group.since - GAP_MAX_S <= group.since <= (cut.ended or inf):
             return True

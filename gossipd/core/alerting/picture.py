@@ -37,6 +37,9 @@ def observe(survey: Survey, troubles: Sequence[Trouble], wall_time: float, now: 
     sightings = survey.sightings
     sightings.observe(picture, partial(is_excused, survey), now)
     sightings.note_ends(lambda topic: outcome_of(survey, survey.recorded[topic]), now)
+    for seen in sightings.of(topic for topic in picture if topic.aspect == LOST):
+        if any(means_loss(trouble.cause) for trouble in seen.shown.troubles.values()):
+            seen.silent_at = now
     for trouble in survey.own_troubles:
         # In a crash loop, no process may live for as long as `after`.
         if trouble.cause is TroubleCause.FLAPPING and now < survey.started_at + SETTLE_S:
@@ -99,8 +102,9 @@ def _topics(survey: Survey, kinds: list[Affected]) -> Iterator[tuple[Topic, Show
         # A mass failure has to shrink by half to end, so that it does not come and go.
         if size <= room / (4 if mass in survey.recorded else 2) and not is_summary:
             room -= size
+            starting = survey.starting(kind.service) if size else ()
             for name, trouble in kind.troubles.items():
-                yield Topic(name, kind.aspect, kind.service), Shown({name: trouble}, is_held)
+                yield Topic(name, kind.aspect, kind.service), Shown({name: trouble}, is_held, name in starting)
         elif size:
             masses.setdefault(mass, Shown(kind.troubles, is_held))
     yield from masses.items()

@@ -44,6 +44,7 @@ def report_of(survey: Survey, message: Message) -> Report:
     groups = [] if message.state is State.OVER else _groups(survey, incident, news)
     others = _others(survey, incident, {topic for one in groups for topic in one.topics})
     services = services_of(survey, (name for one in groups for name in one.group.members))
+    services += (fact.topic.service for fact in message.ended if fact.topic.is_outage)
     episodes = (seen.episodes for seen in survey.sightings.of(fact.topic for fact in incident.lasting))
     down = {name for group in (*(one.group for one in groups), *others) for name in group.services_down}
     is_seen_here = any(survey.sightings.is_shown(fact.topic) for fact in news)
@@ -99,7 +100,7 @@ def _groups(survey: Survey, incident: Incident, news: Sequence[Fact]) -> list[De
 
 def _is_current(survey: Survey, seen: Sighting) -> bool:
     """Return True for a topic that is shown, or is in a pause that may not be its end."""
-    is_expected = seen.episodes.is_lasting or (seen.is_recorded and seen.episodes.is_recurring)
+    is_expected = seen.episodes.is_recurring if seen.is_recorded else seen.episodes.is_lasting and seen.is_new
     return seen.is_shown or (is_expected and bool(seen.members) and not seen.episodes.is_over(survey.now))
 
 

@@ -22,7 +22,7 @@ class Shown(NamedTuple):
 
     troubles: Mapping[str, Trouble]  # By member. Only an outage or a mass failure has several.
     is_held: bool = False  # A rule of holds.py keeps it out of messages for now.
-    is_planned: bool = False  # It is an outage that does not count as an episode if it ends in time.
+    is_planned: bool = False  # It is due to a start or planned work, and is no episode if it ends in time.
 
 
 @dataclass(slots=True)
@@ -37,6 +37,7 @@ class Sighting:
     is_shown: bool = False
     is_recorded: bool = False
     recorded_at: float = -inf  # When it was last in the ledger.
+    silent_at: float = -inf  # When its members last gave no sign of life.
 
     @property
     def members(self) -> Collection[str]:
@@ -45,6 +46,11 @@ class Sighting:
     @property
     def since(self) -> float:
         return self.episodes.first_began if self.episodes.is_lasting else self.waits_since
+
+    @property
+    def is_new(self) -> bool:
+        """True if the latest episode has never been in the ledger."""
+        return self.episodes.began > self.recorded_at
 
     def is_present(self, now: float) -> bool:
         return self.is_shown or (self.episodes.is_lasting and not self.episodes.is_over(now))
@@ -93,7 +99,7 @@ class Sightings:
                 del self._by_topic[seen.topic]
             else:
                 seen.episodes.end(now)
-                if seen.topic.member and seen.recorded_at < seen.episodes.began:
+                if seen.topic.member and seen.is_new:
                     waits_since[seen.topic.member] = seen.waits_since
         for topic, shown in picture.items():
             self._show(topic, shown, waits_since.get(topic.member, now), now)
@@ -124,6 +130,12 @@ class Sightings:
         return [seen for seen in self if not (seen.is_recorded or seen.shown.is_held or seen.episodes.is_over(now))]
 
 
+def are_returning(sightings: Iterable[Sighting], now: float) -> bool:
+    """Return True if the last of the lost members among these has only just given a sign of life."""
+    silent_at = max((seen.silent_at for seen in sightings), default=-inf)
+    return silent_at < now < silent_at + QUIET_S
+
+
 def due_news(unrecorded: Iterable[Sighting], after_s: float, now: float) -> list[Sighting]:
     """Return the news as soon as a part of it has lasted for `after_s`. The rest would soon be due too."""
     brief_s = min(after_s, QUIET_S)
@@ -134,12 +146,8 @@ def due_news(unrecorded: Iterable[Sighting], after_s: float, now: float) -> list
         return seen.is_shown and now >= max(seen.waits_since + after_s, seen.episodes.began + brief_s)
 
     # This node gets time to see an end that another one has recorded.
-    new = [
-        seen
-        for seen in unrecorded
-        if seen.episodes.began > seen.recorded_at or (seen.is_shown and now >= seen.recorded_at + GATHER_S)
-    ]
-    if not any(map(has_lasted, new)):
+    new = [seen for seen in unrecorded if seen.is_new or (seen.is_shown and now >= seen.recorded_at + GATHER_S)]
+    if not any(map(has_lasted, new)) or are_returning((seen for seen in new if seen.is_shown), now):
         return []
     # A service on another member that has only just gone down may be restarting.
     serious = (seen for seen in new if seen.is_present(now) and (not seen.topic.service or now >= seen.since + brief_s))

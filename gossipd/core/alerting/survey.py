@@ -103,6 +103,12 @@ class Survey:
         names = self.view.catalog.up(service)
         return [name for name in [self.node.name] if name in names] if self.lost else names
 
+    def starting(self, service: str) -> set[str]:
+        """Return the new members on which a service has not come up yet, unless their trouble began before."""
+        names = self.view.starting(service, self.now) - self.named
+        earlier = (seen for seen in self.sightings if seen.topic.service == service) if names else ()
+        return names - {seen.topic.member for seen in earlier if not (seen.shown.is_held or seen.shown.is_planned)}
+
     def responds(self, name: str) -> bool:
         member = self.node.member(name)
         if member is None or member.status != "alive" or member.state != ALIVE or member.announced_stop:

@@ -7,14 +7,14 @@ from gossipd.core.services.troubles import TROUBLES_MAX
 from gossipd.core.swim.table import Member
 from gossipd.model.advice import advise, command, shell_word
 from gossipd.model.episodes import EPISODES_UNSTEADY, Episodes
-from gossipd.model.services.tags import ServiceState
+from gossipd.model.services.tags import STARTING, ServiceState
 from gossipd.model.troubles import Trouble, TroubleCause
 
 MEMBERS_MAX = 500  # The failures of so many members are counted. The one that has not changed for longest gives way.
 
 
 class Recurrence:
-    """Counts the failures of each instance. A drain or a departure starts the count anew."""
+    """Counts the failures of each instance. A drain, a departure or a start of its check begins the count anew."""
 
     def __init__(self, long_s: float) -> None:
         """A failure of `long_s` is too long for a deploy."""
@@ -28,7 +28,7 @@ class Recurrence:
             episodes = earlier.get(said.service)
             if episodes and episodes.is_forgotten(now):
                 episodes = None
-            if said.state is ServiceState.DOWN:
+            if said.state is ServiceState.DOWN and said.reason != STARTING:
                 current[said.service] = episodes or Episodes(now, now)
                 current[said.service].resume(now)
             elif said.state is ServiceState.UP and episodes:

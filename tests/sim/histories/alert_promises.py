@@ -178,6 +178,8 @@ class AlertPromises(Promises):
         """Return True if a member has the machines' last tags, and reaches those that run."""
         node = self._processes[observer.name].node
         known = {one: member for one in machines if (member := node.member(one.name))}
+        if fact[0] == "outage" and len(node.members()) == 1 and node.rejoiner.searched_addresses():
+            return False  # It has not found its cluster, which may have further instances.
         for one, member in known.items():
             if one.is_up and one is not observer and (observer, one) not in self._links:
                 return False

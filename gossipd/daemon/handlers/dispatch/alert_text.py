@@ -139,7 +139,9 @@ def _outage_times(facts: Iterable[Fact]) -> Iterator[str]:
 
 
 def _brief(outcomes: Sequence[str], rest: Sequence[Reported], report: Report) -> str:
-    summary = _cut("; ".join(outcomes[:2]), SUMMARY_MAX // 2, "...") + _more(len(outcomes) - 2)
+    summary = "; ".join(outcomes)
+    if len(summary) > SUMMARY_MAX // 2:
+        summary = _cut("; ".join(outcomes[:2]), SUMMARY_MAX // 2, "...") + _more(len(outcomes) - 2)
     worst_first = sorted(rest, key=lambda group: not group.services_down)
     return f"{summary}; still open: {_headline(worst_first, report)}" if rest else summary
 
@@ -172,6 +174,9 @@ def _outcomes(report: Report) -> list[str]:
             names.setdefault(_mass_outcome(fact, "most" if fact.topic in remaining else "the"), {})[service] = None
         elif aspect not in (IMPAIRED, DIED, BOOTED) or member not in back:
             names.setdefault(_outcome(fact), {})[member or service] = None
+    if all(fact.topic.is_outage for fact in ended):
+        for service in filter(report.available.get, (fact.topic.service for fact in ended)):
+            names[_Wording(f"{service} is up on ")] = dict.fromkeys(report.available[service])
     return [
         before + first_few(sorted(who, key=name_order)) + (plural if len(who) > 1 else singular)
         for (before, singular, plural), who in names.items()
