@@ -128,6 +128,10 @@ SECOND_FAULTS = {
         f"{TWO_POWER_CUTS}drain a; wait 740; drain a; wait 40",
         "Trouble: web is unavailable; *",
     ),
+    "the last member loses its instance": (
+        "cut b c; wait 50; service a; wait 40",
+        "Trouble: *web may be unavailable; a: web is down: *",
+    ),
     "a member starts alone with an outdated record": (
         "service c; wait 50; poweroff b; wait 10; service c; wait 30; split b; start b; wait 50",
         "Trouble: db may be unavailable; b has lost contact with a and c; *",
@@ -169,8 +173,15 @@ def test_the_start_of_a_service_is_no_failure_even_before_another_instance_is_kn
 
 
 @pytest.mark.slow
-def test_an_all_clear_does_not_list_as_open_what_another_member_has_found_to_be_over():
-    check_alerts("new a b; wait 5; stop a; service b; start a; wait 90; service a; service a; flap a 6 50 20", 100220)
+@pytest.mark.parametrize(
+    ("history", "seed"),
+    [
+        ("new a b; wait 5; stop a; service b; start a; wait 90; service a; service a; flap a 6 50 20", 100220),
+        ("new a b c; service a; skip 25; wait 3; service b; wait 70; service b; wait 45; service b; wait 45", 200228),
+    ],
+)
+def test_an_all_clear_lists_no_outage_of_its_own_as_open(history, seed):
+    check_alerts(history, seed)
 
 
 def test_a_relapse_cancels_an_all_clear_that_could_not_be_sent():

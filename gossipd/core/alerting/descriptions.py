@@ -11,7 +11,7 @@ from typing import NamedTuple
 from gossipd.core.alerting.incidents import Fact, Reported
 from gossipd.core.alerting.sightings import Sighting
 from gossipd.core.alerting.survey import LOST_MAX, Survey
-from gossipd.core.alerting.topics import OUTAGE, TOPICS_MAX, Topic
+from gossipd.core.alerting.topics import LOST, OUTAGE, TOPICS_MAX, Topic
 from gossipd.core.diagnosis.rules.troubles import explain
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.causes import Cause
@@ -81,6 +81,17 @@ def facts_of(survey: Survey, sightings: Sequence[Sighting]) -> Iterator[Fact]:
     for group, _, topics in describe(survey, sightings):
         short = group.shortened()
         yield from (Fact(topic, short, survey.node.name) for topic in topics)
+        if survey.lost and group.cause == TroubleCause.SERVICE:
+            yield from _possible_outages(survey, group)
+
+
+def _possible_outages(survey: Survey, own: Reported) -> Iterator[Fact]:
+    """Yield a guess if the failed instance of a lone node leaves only those on the members that it has lost."""
+    losses = survey.sightings.of(Topic(name, LOST) for name in survey.lost[:LOST_MAX])
+    for group, _, _ in describe(survey, [seen for seen in losses if seen.is_shown]):
+        guess = group._replace(since=own.since).shortened()
+        for service in filter(group.services.__contains__, own.services):
+            yield Fact(Topic("", OUTAGE, service), guess, survey.node.name)
 
 
 def recorded_groups(facts: Iterable[Fact]) -> list[Described]:

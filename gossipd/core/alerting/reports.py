@@ -67,8 +67,9 @@ def report_of(survey: Survey, message: Message) -> Report:
 
 
 def _is_clear(survey: Survey, incident: Incident) -> bool:
-    """Return False if a topic lasts under another ID, or if a member has had a new trouble since."""
+    """Return False if a topic or an outage of its service lasts elsewhere, or if a member has a newer trouble."""
     topics = {fact.topic for fact in incident.facts}
+    topics |= {Topic("", OUTAGE, topic.service) for topic in topics}
     later = (topic.member for topic, fact in survey.recorded.items() if fact.group.since >= incident.began)
     is_open = any(topic in survey.recorded or survey.sightings.is_shown(topic) for topic in topics)
     return not is_open and incident.members.isdisjoint(later)
@@ -91,7 +92,7 @@ def _groups(survey: Survey, incident: Incident, news: Sequence[Fact]) -> list[De
         details += _drained_instances(survey, group)
 
     def rank(one: Described) -> tuple[bool, ...]:
-        is_old = new.isdisjoint(one.topics)
+        is_old = new.isdisjoint([topic for topic in one.topics if topic.member] or one.topics)
         is_past = described.isdisjoint(one.topics)
         return is_old, is_past, not one.group.services_down, _may_be_consequence(survey, one.group)
 

@@ -180,6 +180,8 @@ class AlertPromises(Promises):
         known = {one: member for one in machines if (member := node.member(one.name))}
         if fact[0] == "outage" and len(node.members()) == 1 and node.rejoiner.searched_addresses():
             return False  # It has not found its cluster, which may have further instances.
+        if fact[0] == "outage" and observer in machines and observer.is_drained and node.isolated_since is not None:
+            return False  # Its drain is no fault, and the other instances may be up.
         for one, member in known.items():
             if one.is_up and one is not observer and (observer, one) not in self._links:
                 return False
