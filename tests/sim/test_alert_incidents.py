@@ -6,16 +6,17 @@ import pytest
 
 from gossipd.core.alerting import endings, holds, picture, view
 from tests.sim.faults import check
-from tests.sim.histories.alerts import AlertFleet
-from tests.sim.histories.checker import check_alerts, new_world, play_steps
+from tests.sim.histories.mails import (
+    A_REFUSES,
+    C_IS_DOWN,
+    C_IS_DOWN_TOO,
+    DB_IS_BACK,
+    DB_REFUSES,
+    START,
+    fleet_after,
+    mails_of,
+)
 from tests.support.processes import ROOT
-
-START = "new a b c; wait 25; "  # The service db is on c, and web on all others. Everything is repaired at the end.
-DB_REFUSES = "Trouble: db is unavailable; c: db is down: connection refused; no instance is up"
-C_IS_DOWN = "Trouble: db is unavailable; c: its machine or its network is down"
-C_IS_DOWN_TOO = "Trouble: db is still unavailable; c: its machine or its network is down"
-A_REFUSES = "Trouble: a: web is down: connection refused"
-DB_IS_BACK = "All clear: db is available; *; it lasted *"
 
 # Each subject comes with the time by which it must have been sent, counted from the end of START.
 INCIDENTS = {
@@ -78,19 +79,6 @@ INCIDENTS = {
 }
 
 
-def mails_of(history, seed=1):
-    fleet = AlertFleet(new_world(seed))
-    play_steps(fleet, history)
-    return [mail.document | {"at": mail.at - 25} for mail in fleet.promises.mails]
-
-
-def fleet_after(history):
-    fleet = AlertFleet(new_world(1))
-    for step in history.split(";"):
-        fleet.apply(step)
-    return fleet
-
-
 @pytest.mark.parametrize("name", INCIDENTS)
 def test_an_incident_is_told_in_time_and_under_one_id(name):
     history, expected = INCIDENTS[name]
@@ -107,81 +95,6 @@ def test_a_handler_without_updates_gets_one_alert_and_one_all_clear_for_each_id(
     for mail in mails_of(START + INCIDENTS[name][0]):
         states.setdefault(mail["id"], []).append(mail["state"])
     assert [*states.values()] == [["begun", "over"]] * 2
-
-
-TWO_OUTAGES = "service c; wait 40; service c; wait 30; " * 2
-TWO_POWER_CUTS = "new d; wait 9; drain a; drain d; wait 5; cut b; wait 50; start b; wait 30; cut b; wait 60; "
-
-# Each of these ends with one message that must be sent before anything else is repaired.
-SECOND_FAULTS = {
-    "a failure follows a loss of contact": ("split a; wait 60; heal; wait 8; cut c; wait 50", f"{C_IS_DOWN}*"),
-    "one machine stays off after a blackout": (
-        "cut a b c; wait 30; start a; wait 60; start b; wait 50",
-        "Trouble: db is unavailable; c: not seen since *",
-    ),
-    "an instance fails in the pause of an outage": (f"{TWO_OUTAGES}service a; wait 40", A_REFUSES),
-    "a machine boots without its daemon and dies again": (
-        "cut b; wait 50; boot b; wait 130; unplug b; wait 130",
-        "Trouble: b: its machine or its network is down",
-    ),
-    "an outage returns beside a machine that has died twice": (
-        f"{TWO_POWER_CUTS}drain a; wait 740; drain a; wait 40",
-        "Trouble: web is unavailable; *",
-    ),
-    "the last member loses its instance": (
-        "cut b c; wait 50; service a; wait 40",
-        "Trouble: *web may be unavailable; a: web is down: *",
-    ),
-    "a member starts alone with an outdated record": (
-        "service c; wait 50; poweroff b; wait 10; service c; wait 30; split b; start b; wait 50",
-        "Trouble: db may be unavailable; b has lost contact with a and c; *",
-    ),
-}
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("setting", ["", "updates; "])
-@pytest.mark.parametrize("name", SECOND_FAULTS)
-def test_an_earlier_message_neither_hides_nor_distorts_the_next_fault(name, setting):
-    history, pattern = SECOND_FAULTS[name]
-    fleet = fleet_after(setting + START + history)
-    since = fleet._world.now - float(history.split()[-1])
-    subjects = [mail.document["summary"] for mail in fleet.promises.mails if mail.at > since]
-    assert sum(fnmatch(subject, pattern) for subject in subjects) == 1, subjects
-
-
-def test_an_outage_that_only_the_silent_side_of_a_split_saw_is_not_sent():
-    mails = mails_of(f"updates; {START}new d; wait 9; mail c d; split c d; wait 50; service d; wait 50; heal; wait 40")
-    assert fnmatch(mails[1]["summary"], "Trouble (late): d: web is down: connection refused*")
-
-
-@pytest.mark.parametrize(("seconds", "seed"), [(43, 43), (73, 4)])
-def test_an_attempt_that_meets_the_end_of_a_split_waits_for_the_other_side(seconds, seed):
-    mails = mails_of(f"new a b c d e; wait 25; mail c d; split c d; wait {seconds}; heal; mail; wait 30", seed)
-    assert [mail["state"] for mail in mails] == ["begun", "over"]
-
-
-@pytest.mark.parametrize(
-    "history",
-    [
-        "new c; service c; wait 5; service c; wait 20; flap c 4 5 25",
-        START + "poweroff a; wait 9; split a; start a; service a; wait 2; heal; wait 60",
-    ],
-)
-def test_the_start_of_a_service_is_no_failure_even_before_another_instance_is_known(history):
-    assert mails_of(history) == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("history", "seed"),
-    [
-        ("new a b; wait 5; stop a; service b; start a; wait 90; service a; service a; flap a 6 50 20", 100220),
-        ("new a b c; service a; skip 25; wait 3; service b; wait 70; service b; wait 45; service b; wait 45", 200228),
-    ],
-)
-def test_an_all_clear_lists_no_outage_of_its_own_as_open(history, seed):
-    check_alerts(history, seed)
 
 
 def test_a_relapse_cancels_an_all_clear_that_could_not_be_sent():
