@@ -1,4 +1,4 @@
-"""Collects what the text of one run needs. A report does not refer to the node, so a thread can word it."""
+"""Collects what the text of one run needs."""
 
 from __future__ import annotations
 
@@ -33,8 +33,6 @@ class Report:
     quiet_s: float = 0.0  # For a recurring trouble, how long the all-clear will wait.
     unchecked: Collection[str] = ()  # The services whose traffic goes to members whose daemons are stopped.
     paused: Collection[str] = ()  # Those that are available at the moment, although their outage is not over.
-    metadata: Mapping[str, bytes] = field(default_factory=dict)  # That of all members, to compare their tags.
-    departed: Collection[str] = ()
 
 
 def report_of(survey: Survey, message: Message) -> Report:
@@ -61,8 +59,6 @@ def report_of(survey: Survey, message: Message) -> Report:
         quiet_s=max((one.quiet_s for one in episodes if one.is_recurring), default=0.0),
         unchecked={name for name in down if _is_unchecked(survey, name)},
         paused={seen.topic.service for seen in outages if seen.episodes.ended is not None},
-        metadata={member.name: member.meta for member in survey.node.members()},
-        departed=frozenset(survey.view.departed),
     )
 
 

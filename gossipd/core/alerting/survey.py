@@ -14,6 +14,7 @@ from gossipd.core.alerting.sightings import Sightings
 from gossipd.core.alerting.topics import IMPAIRED, LOST, Topic
 from gossipd.core.alerting.view import View
 from gossipd.core.node import Node
+from gossipd.core.serf.members.departures import Departure
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.services.troubles import service_troubles
 from gossipd.core.swim.isolation import RETURN_S
@@ -141,9 +142,8 @@ class Survey:
         alone = next(filter(is_alone, troubles), None)
         if alone is None:
             return troubles
-        listed = (
-            one.name for one in (*node.members(), *self.view.unlisted.values()) if one.status in ("alive", "failed")
-        )
+        known: list[Member | Departure] = [*node.members(), *self.view.unlisted.values()]
+        listed = (one.name for one in known if one.status in ("alive", "failed"))
         self.lost = sorted({*listed, *node.departures.missing} - {node.name})
         rest = [one for one in troubles if not is_alone(one)]
         if self.lost:
@@ -151,7 +151,7 @@ class Survey:
             return [*rest, replace(alone, cause=TroubleCause.ISOLATED, members=tuple(self.lost[:LOST_MAX]))]
         return rest if any(one.status == "left" for one in node.departures) else troubles
 
-    def _maybe_alive(self) -> list[Member]:
+    def _maybe_alive(self) -> list[Member | Departure]:
         """Return the members whose services may be up. A failure that is old enough for an alert counts as real."""
         failures = self.sightings.of(Topic(name, LOST) for name in ("", *self._doubtful))
         lasting = (seen for seen in failures if seen.is_shown and self.now >= seen.episodes.began + RETURN_S)

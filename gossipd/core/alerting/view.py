@@ -7,6 +7,7 @@ from itertools import islice
 from math import inf
 
 from gossipd.core.node import Node
+from gossipd.core.serf.members.departures import Departure
 from gossipd.core.serf.tags import decode_services, decode_tags
 from gossipd.core.swim.table import Member
 from gossipd.model.services.catalog import Catalog
@@ -14,7 +15,7 @@ from gossipd.model.services.tags import DRAIN_ALL, YES, ServiceState, has_drain
 
 STARTUP_S = 180.0  # After its member has joined, an instance has this long to come up for the first time.
 FIRST_CHECK_S = 4.0  # Until then, a member that has joined may still show the state from before its stop.
-CHANGES_MAX = 500  # One update takes over this many members.
+CHANGES_MAX = 250  # One update takes over this many members.
 
 
 class View:
@@ -24,7 +25,7 @@ class View:
         self.catalog: Catalog[Member] = Catalog((), lambda member: decode_services(member.meta))
         self.departed: set[str] = set()  # The members that are not alive.
         self.drained: set[str] = set()  # Those that are drained as a whole.
-        self.unlisted: dict[str, Member] = {}  # Those that have not been listed since this node's restart.
+        self.unlisted: dict[str, Departure] = {}  # Those that have not been listed since this node's restart.
         self._node = node
         self._changed = dict.fromkeys(member.name for member in node.members())
         self._version = -1
@@ -43,10 +44,11 @@ class View:
         node = self._node
         if node.members_version != self._version:
             self._version = node.members_version
-            unlisted = {one.name: self.unlisted.get(one.name, one) for one in node.iter_unlisted()}
+            unlisted = {one.name: one for one in node.departures.restored()}
             self._changed |= dict.fromkeys(sorted(unlisted.keys() ^ self.unlisted.keys()))
             self.unlisted = unlisted
-        changes = {name: node.member(name) or self.unlisted.get(name) for name in islice(self._changed, CHANGES_MAX)}
+        names = islice(self._changed, CHANGES_MAX)
+        changes = {name: self.member(name) if name in self.unlisted else node.member(name) for name in names}
         for name, member in changes.items():
             del self._changed[name]
             on_change(name, member)

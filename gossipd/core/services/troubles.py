@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from itertools import chain
 from typing import NamedTuple
 
 from gossipd.core.serf.tags import decode_tags
@@ -117,7 +118,7 @@ def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanatio
 
 
 def _member_names(instances: list[SimilarInstances[Member]]) -> tuple[str, ...]:
-    return tuple(sorted({member.name: None for similar in instances for member in similar.members}))
+    return tuple(sorted(dict.fromkeys(chain.from_iterable(similar.names for similar in instances))))
 
 
 def _is_planned(cause: TroubleCause, instances: list[SimilarInstances[Member]]) -> bool:

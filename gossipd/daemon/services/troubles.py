@@ -91,7 +91,7 @@ class ServiceTroubles:
             for similar in instances:
                 known = earlier.get((service, similar.state), {})
                 times = self._since.setdefault((service, similar.state), {})
-                times |= {one.name: known.get(one.name, events.get(one.name, now)) for one in similar.members}
+                times |= {name: known[name] if name in known else events.get(name, now) for name in similar.names}
         latest_event = max(self._event_times.values(), default=now)
         self._outage_since = {
             name: self._outage_since.get(name, latest_event)
@@ -106,4 +106,4 @@ class ServiceTroubles:
         if similar.state is not ServiceState.DRAINED and similar.service in self._outage_since:
             return self._outage_since[similar.service]
         times = self._since[similar.service, similar.state]
-        return min(times[member.name] for member in similar.members)
+        return min(map(times.__getitem__, similar.names))

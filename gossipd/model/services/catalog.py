@@ -101,13 +101,14 @@ class Instance(Generic[M]):
 
 
 class SimilarInstances(Instance[M]):
-    """The first of the instances that differ only in member and port. `members` has all of theirs, sorted by name."""
+    """The first of the instances that differ only in member and port. `names` and `members` have all, sorted."""
 
-    __slots__ = ("members",)
+    __slots__ = ("members", "names")
 
     def __init__(self, member: M, announcement: Announcement, used: bool) -> None:
         super().__init__(member, announcement, used)
         self.members: list[M] = []
+        self.names: list[str] = []
 
 
 History = dict[str, dict[str, Failure]]
@@ -170,6 +171,7 @@ class _Service:
         self.drained: dict[str, Announcement] = {}
         self.departed: dict[str, Announcement] = {}  # Members whose `service_status` is not "alive", in any state.
         self.live = {ServiceState.UP: self.up, ServiceState.DOWN: self.down, ServiceState.DRAINED: self.drained}
+        self.alike: dict[Hashable, dict[str, None]] = {}  # The members of `down` and `drained`, by what is wrong.
         self.used = Used(self.up, {})
         self.used_for: tuple[int, bool] | None = None  # What `used` assumes about the live members. None if outdated.
 
@@ -180,7 +182,19 @@ class _Service:
     def announced(self) -> dict[str, Announcement]:
         return {**self.up, **self.down, **self.drained, **self.departed}
 
-    def group_to_change(self, status: str, said: Announcement) -> dict[str, Announcement]:
+    def add(self, name: str, status: str, said: Announcement) -> None:
+        self._group_to_change(status, said)[name] = said
+        if status == "alive" and said.state is not ServiceState.UP:
+            self.alike.setdefault((said.state, said.reason), {})[name] = None
+
+    def remove(self, name: str, status: str, said: Announcement) -> None:
+        del self._group_to_change(status, said)[name]
+        if name in (alike := self.alike.get((said.state, said.reason), {})):
+            del alike[name]
+            if not alike:
+                del self.alike[said.state, said.reason]
+
+    def _group_to_change(self, status: str, said: Announcement) -> dict[str, Announcement]:
         """Return the group for an instance whose member has this `service_status`, and discard what depends on it."""
         if status == "alive":
             return self.live[said.state]
@@ -266,7 +280,7 @@ class Catalog(Generic[M]):
         for said in announced:
             if said.service not in self._services:
                 self._services[said.service] = _Service()
-            self._services[said.service].group_to_change(status, said)[name] = said
+            self._services[said.service].add(name, status, said)
         return announced
 
     def _remove(self, name: str) -> tuple[Announcement, ...]:
@@ -282,7 +296,7 @@ class Catalog(Generic[M]):
             if not self._failed_at[member.address]:
                 del self._failed_at[member.address]
         for said in self._announced[name]:
-            del self._services[said.service].group_to_change(status, said)[name]
+            self._services[said.service].remove(name, status, said)
         return self._announced.pop(name)
 
     # Reading without a pass over the instances that are up
@@ -386,18 +400,24 @@ class Catalog(Generic[M]):
     def _troubled_of(self, service: str, apart: str) -> list[SimilarInstances[M]]:
         groups = self._services[service]
         used = self.used(service)
-        departed = {name: said for name, said in groups.departed.items() if said.state is ServiceState.DRAINED}
-        announced = groups.down | groups.drained | departed if groups.up else groups.announced()
-        by_kind: dict[Hashable, SimilarInstances[M]] = {}
-        for name in sorted(announced):
-            member = self._members[name]
-            said = announced[name]
-            kind = said.state, said.reason, member.status, name in groups.departed, name in used.kept, name == apart
-            if (similar := by_kind.get(kind)) is None:
-                similar = by_kind[kind] = SimilarInstances(member, said, name in used)
-            similar.members.append(member)
-        listed = list(filter(_is_listed, by_kind.values()))
-        return listed if listed or groups.up else list(by_kind.values())
+        kinds: dict[Hashable, list[str]] = {kind: [*names] for kind, names in groups.alike.items()}
+        for name, said in groups.departed.items():
+            if not groups.up or said.state is ServiceState.DRAINED:
+                kind = said.state, said.reason, self._members[name].status, name in used.kept
+                kinds.setdefault(kind, []).append(name)
+        if names := next((names for names in kinds.values() if apart in names), None):
+            names.remove(apart)
+            kinds[apart] = [apart]
+        found = []
+        for names in sorted(sorted(names) for names in kinds.values() if names):
+            first = names[0]
+            said = groups.down.get(first) or groups.drained.get(first) or groups.departed[first]
+            similar = SimilarInstances(self._members[first], said, first in used)
+            similar.names = names
+            similar.members = [*map(self._members.__getitem__, names)]
+            found.append(similar)
+        listed = list(filter(_is_listed, found))
+        return listed if listed or groups.up else found
 
     # Reading all instances of a service
 

@@ -5,22 +5,19 @@ from __future__ import annotations
 import json
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
 from time import localtime, strftime
 from typing import NamedTuple
 
 from gossipd.base.text import format_duration, printable, rfc3339
-from gossipd.core.alerting.descriptions import RECURS, Described, ListedMember, recorded_groups, with_observer
+from gossipd.core.alerting.descriptions import RECURS, Described, recorded_groups, with_observer
 from gossipd.core.alerting.incidents import Fact, Incident, Outcome, Reported
 from gossipd.core.alerting.messages import Message, State
 from gossipd.core.alerting.reports import Report
 from gossipd.core.alerting.sightings import GATHER_S
-from gossipd.core.alerting.topics import BOOTED, DIED, IMPAIRED, INSTANCE, LOST, OUTAGE
+from gossipd.core.alerting.topics import BOOTED, DIED, IMPAIRED, INSTANCE, LOST, OUTAGE, TOPICS_MAX
 from gossipd.core.events import TroubleEvent
-from gossipd.core.serf.tags import decode_tags
 from gossipd.model.episodes import QUIET_S
 from gossipd.model.ranges import name_order
-from gossipd.model.trouble_groups import shared_tags_of
 from gossipd.model.troubles import NAMES_SHOWN, TroubleCause, first_few, traits_of
 
 SUMMARY_MAX = 200  # The characters of a summary, which must fit the subject of a mail.
@@ -44,7 +41,6 @@ def trouble_event(report: Report, cluster: str, wall_time: float) -> TroubleEven
     if report.message.state is State.OVER:
         summary, lines = _all_clear(report)
     else:
-        report = _with_shared_tags(report)
         summary, lines = _alert(report, wall_time)
     lines.append(f"As seen from {report.node}. For the present state, run: gossipctl status")
     return _event(report, cluster, summary, lines, is_test=False)
@@ -208,21 +204,6 @@ def _mass_outcome(fact: Fact, share: str) -> _Wording:
     return _Wording(f"{share} affected {'instances of ' if fact.topic.service else who}", ending, ending)
 
 
-def _with_shared_tags(report: Report) -> Report:
-    """Add to the details of each group which tags set its members apart."""
-    if all(len(one.group.members) < 2 for one in report.groups):
-        return report
-    members = {
-        name: ListedMember(name, "failed" if name in report.departed else "alive", 0.0, decode_tags(meta))
-        for name, meta in report.metadata.items()
-    }
-    groups = []
-    for group, details, topics in report.groups:
-        tags = [] if group.unnamed else shared_tags_of(group.cause, group.members, members)
-        groups.append(Described(group, [*(tag.describe(len(group.members)) for tag in tags), *details], topics))
-    return replace(report, groups=groups)
-
-
 def _event(report: Report, cluster: str, summary: str, lines: list[str], *, is_test: bool) -> TroubleEvent:
     summary = _cut(printable(f"[{cluster}] {summary}" if cluster else summary), SUMMARY_MAX, "...")
     text = _cut("\n".join(map(printable, lines)), TEXT_MAX, "...\nTo see everything, run: gossipctl status --all")
@@ -267,7 +248,7 @@ def _title(group: Reported, sender: str) -> str:
 
 
 def _all_names(group: Reported) -> list[str]:
-    names = printable(", ".join(group.members)) if len(group.members) > NAMES_SHOWN else ""
+    names = printable(", ".join(group.members)) if NAMES_SHOWN < len(group.members) <= TOPICS_MAX else ""
     return textwrap.wrap(names, NAMES_WIDTH, break_long_words=False, break_on_hyphens=False)
 
 

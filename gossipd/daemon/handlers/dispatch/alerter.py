@@ -23,12 +23,12 @@ from gossipd.core.effects import Effect
 from gossipd.core.events import TROUBLE, TroubleEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.alert_record import AlertRecord
+from gossipd.daemon.handlers.dispatch.alert_tags import with_shared_tags
 from gossipd.daemon.handlers.dispatch.alert_text import trial_events, trouble_event
 from gossipd.daemon.handlers.dispatch.executor import Executor
 from gossipd.daemon.handlers.launch.log_text import output_tail
 from gossipd.daemon.handlers.launch.process import ProcessResult, not_run
 from gossipd.daemon.health.faults import Fault
-from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.model.advice import advise, command
 from gossipd.model.troubles import Trouble, TroubleCause
@@ -56,14 +56,6 @@ def trouble_handlers(handlers: Sequence[Handler]) -> dict[str, Handler]:
             counts[name] += 1
             by_key[f"{name}-{counts[name]}"] = handler
     return by_key
-
-
-async def _event_of(report: Report, cluster: str, wall_time: float) -> TroubleEvent:
-    """Word a report in a thread, because comparing the tags of thousands of members would pause the loop."""
-    try:
-        return await in_thread(trouble_event, report, cluster, wall_time)
-    except OSError:  # The alert may be about the lack of threads.
-        return trouble_event(report, cluster, wall_time)
 
 
 class Alerters:
@@ -165,7 +157,8 @@ class _Channel:
         has_succeeded = False
         try:
             await self._record.save()
-            event = await _event_of(report, engine.node.config.swim.cluster, engine.wall(engine.clock()))
+            detailed = await with_shared_tags(report, engine.node.members())
+            event = trouble_event(detailed, engine.node.config.swim.cluster, engine.wall(engine.clock()))
             has_succeeded = (await self._run_script(event, report.incident.id)).succeeded
             self._is_retrying = not has_succeeded
         finally:

@@ -37,7 +37,6 @@ FULL = Fault(TroubleCause.DISK, "the disk is full", ())
 
 @pytest.fixture(autouse=True)
 def without_threads(monkeypatch):
-    monkeypatch.setattr(alerter, "in_thread", call_without_thread)
     monkeypatch.setattr(alert_record, "in_thread", call_without_thread)
 
 
