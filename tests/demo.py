@@ -233,8 +233,18 @@ def show_failure_detection(lost: Agent, others: list[Gossipd], killed: float) ->
         time.sleep(0.02)
 
 
+def repeat_interrupt(ignored) -> None:
+    """Raise an interrupt again if Python has ignored it, as it does in a destructor or a hook around fork()."""
+    if ignored.exc_type is KeyboardInterrupt:
+        signal.setitimer(signal.ITIMER_REAL, 0.01)
+    else:
+        sys.__unraisablehook__(ignored)
+
+
 def main() -> int:
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for number in (signal.SIGTERM, signal.SIGALRM):
+        signal.signal(number, signal.default_int_handler)
+    sys.unraisablehook = repeat_interrupt
     with Lab() as lab:
         try:
             run_steps(lab)
