@@ -86,3 +86,9 @@ def test_the_start_of_a_service_is_no_failure_even_before_another_instance_is_kn
 )
 def test_an_all_clear_lists_no_outage_of_its_own_as_open(history, seed):
     check_alerts(history, seed)
+
+
+@pytest.mark.parametrize("preparation", ["", "drain a; wait 3;"])
+def test_a_lone_member_also_names_one_that_is_overdue_after_a_reboot(preparation):
+    mails = mails_of(f"updates; {START}{preparation} reboot a; wait 3; cut b; wait 150")
+    assert [mail["groups"][0]["members"] for mail in mails[:-1]] == [["b"], ["a", "b"]]

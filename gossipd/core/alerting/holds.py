@@ -45,8 +45,8 @@ def silenced(survey: Survey, kind: Affected) -> Iterable[str]:
 
 def drained(survey: Survey, kind: Affected) -> Iterable[str]:
     """The member does not respond, but is drained as a whole and is not overdue after a reboot."""
-    names = survey.view.drained.intersection(kind.troubles) if kind.aspect in CONTACT else ()
-    return (name for name in names if kind.troubles[name].cause is not TroubleCause.REBOOT)
+    names = survey.view.drained.intersection(kind.troubles) if kind.aspect in CONTACT else set()
+    return names and names - survey.node.departures.overdue_reboots(survey.now).keys()
 
 
 def starting(survey: Survey, kind: Affected) -> Iterable[str]:
