@@ -9,7 +9,7 @@ from random import Random
 import h11
 
 from gossipd.config.sections import ApiSection
-from gossipd.core.api.documents import Labels, encode
+from gossipd.core.api.documents import Labels, as_unicode, encode
 from gossipd.core.api.requests import WAIT_MAX_S, Refusal, Route
 from gossipd.core.services.labels import ServiceLabels, decode_labels, encode_labels
 from gossipd.daemon.api.access import admit
@@ -39,4 +39,5 @@ class ApiInput:
             for source in decode_labels(data).values():
                 labels = Labels(source)
                 document = b"".join(encode([labels.encoded_items, labels.encoded_meta]))
-                assert json.loads(document) == [list(source.labels), dict(source.meta)]
+                meta = {as_unicode(key): as_unicode(value) for key, value in dict(source.meta).items()}
+                assert json.loads(document.decode()) == [[*map(as_unicode, source.labels)], meta]

@@ -10,10 +10,11 @@ from base64 import b64encode
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from hashlib import sha1
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 import tomli_w
@@ -35,6 +36,11 @@ WWW = "www.example.com"
 API = tomllib.loads(block_of(GUIDE, "Start the API", "toml"))
 TRAEFIK = block_of(GUIDE, "Start Traefik", "yaml")
 PROMETHEUS = block_of(GUIDE, "Prometheus", "yaml")
+OWN_ADDRESS = """
+      - source_labels: [__meta_consul_service_address, __meta_consul_service_port]
+        separator: ":"
+        target_label: __address__
+"""
 
 
 class Responder(BaseHTTPRequestHandler):
@@ -153,12 +159,15 @@ class Site:
         print("requests:", dict(results))
         assert results and set(results) <= {"web1", "web2"}, self.log_of("traefik")
 
-    def targets(self) -> dict[str, dict[str, str]]:
-        """Return the labels that Prometheus has discovered, by the address of each target."""
+    def targets(self) -> list[dict[str, str]]:
+        """Return the labels of each target of Prometheus, with the address that it scrapes."""
         with self.lb.place():
             status, body = get(PROMETHEUS_PORT, "/api/v1/targets")
         targets = json.loads(body)["data"]["activeTargets"] if status == 200 else []
-        return {one["discoveredLabels"]["__address__"]: one["discoveredLabels"] | one["labels"] for one in targets}
+        return [
+            one["discoveredLabels"] | one["labels"] | {"__address__": urlsplit(one["scrapeUrl"]).netloc}
+            for one in targets
+        ]
 
 
 @pytest.fixture
@@ -221,6 +230,27 @@ def test_traefik_loses_no_request_during_a_drain_and_restarts_of_gossipd(site):
             site.catch_up(f"after-{daemon.name}")
 
 
+@pytest.mark.parametrize("is_known", [True, False], ids=["a peer has noticed", "the peer restarts too"])
+def test_traefik_gets_no_error_and_follows_a_drain_if_a_daemon_dies_during_a_restart(site, is_known):
+    site.configure(site.web2, WEB, admin_service("secret"))
+    site.start_traefik()
+    site.wait_for_route("admin", {401})
+    with site.lb.quick_restart(), nullcontext() if is_known else site.web1.quick_restart():
+        for daemon in [site.lb] if is_known else [site.lb, site.web1]:
+            daemon.signal(signal.SIGTERM)
+            assert daemon.wait_for_exit() == 0
+        site.web2.kill()
+        wait_until(lambda: not is_known or site.web1.states()["web2"] != "alive", "web1 has lost web2")
+    with site.lb.place():
+        assert [*read("catalog/services?index=1").body] == ["admin", "web"]
+    assert "web2" not in site.lb.members(), "the list has waited until lb gave up on web2"
+    site.wait_for_route(WWW, {"web1"})
+    assert log_in(site, "secret") == "web2"
+    assert site.web1.ctl("drain", "--wait", "0")[0] == 0
+    wait_until(lambda: site.visit(WWW) != "web1", "Traefik follows the drain")
+    assert "api status 503" not in site.lb.ctl("info", "-o", "json")[1]
+
+
 def test_traefik_sends_no_request_to_an_instance_whose_labels_cannot_be_fetched(site):
     """With its default of exposing all services, Traefik would route to this instance without a password."""
     need_iptables("labels that cannot be fetched")
@@ -229,7 +259,7 @@ def test_traefik_sends_no_request_to_an_instance_whose_labels_cannot_be_fetched(
     site.net["web1"].run("iptables", "-A", *rule)
     site.configure(site.web1, WEB, admin_service("secret"))
     with site.lb.place():
-        (instance,) = wait_until(lambda: read("health/service/admin?passing").body, "lb has the instance")
+        (instance,) = wait_until(lambda: read("health/service/admin").body, "lb has the instance")
     site.catch_up("marker")
     assert site.visit("admin") == 404
     assert [check["CheckID"] for check in instance["Checks"] if check["Status"] == "critical"] == ["labels"]
@@ -243,8 +273,12 @@ def test_traefik_sends_no_request_to_an_instance_whose_labels_cannot_be_fetched(
 def test_prometheus_discovers_tags_and_metadata_and_follows_a_change(site):
     def found() -> dict[str, tuple[str, str, bool]]:
         return {
-            address: (labels["instance"], labels.get("version", ""), ",canary," in labels["__meta_consul_tags"])
-            for address, labels in site.targets().items()
+            labels["__address__"]: (
+                labels["instance"],
+                labels.get("version", ""),
+                ",canary," in labels["__meta_consul_tags"],
+            )
+            for labels in site.targets()
         }
 
     def wait_for(expected: dict[str, tuple[str, str, bool]]) -> None:
@@ -252,7 +286,7 @@ def test_prometheus_discovers_tags_and_metadata_and_follows_a_change(site):
 
     first, second = (f"{daemon.host}:{APP_PORT}" for daemon in (site.web1, site.web2))
     # By default, Prometheus sends a blocking query at most every 30 s.
-    site.start_prometheus(replaced(PROMETHEUS, "- server:", "- refresh_interval: 100ms\n        server:"))
+    site.start_prometheus(replaced(PROMETHEUS + OWN_ADDRESS, "- server:", "- refresh_interval: 100ms\n        server:"))
     wait_for({first: ("web1", "2.1", False), second: ("web2", "2.1", False)})
 
     site.configure(site.web1, WEB | {"tags": ["canary"], "meta": {"version": "2.2"}})

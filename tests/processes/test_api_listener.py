@@ -8,7 +8,8 @@ import socket
 import pytest
 
 from gossipd.config.sections import API_PORT
-from tests.support.api_client import read
+from tests.support.api_client import get, read
+from tests.support.browser import Browser
 from tests.support.netns import Network
 from tests.support.processes import free_host
 
@@ -26,6 +27,28 @@ def test_only_a_daemon_with_the_api_loads_its_modules(lab, monkeypatch):
     imported = re.compile(r"\| +(h11|gossipd\.\w+\.api)\b")
     assert set(imported.findall(on.log_text())) == {"h11", "gossipd.core.api", "gossipd.daemon.api"}
     assert imported.findall(off.log_text()) == []
+
+
+def test_a_web_page_is_refused_even_with_the_token_and_the_origin_of_the_api(lab):
+    """The page of a refusal stands for one whose name has been rebound to the API's address."""
+    script = """
+    const hidden = {referrerPolicy: "no-referrer", headers: {"Accept-Language": "", "User-Agent": "curl"}};
+    const texts = [{}, hidden].map(options => fetch(arguments[0], options).then(response => response.text()));
+    const frame = Object.assign(document.createElement("iframe"), {src: arguments[0], referrerPolicy: "no-referrer"});
+    texts.push(new Promise(resolve => frame.onload = () => resolve(frame.contentDocument.body.textContent)));
+    document.body.append(frame);
+    return Promise.all(texts);
+    """
+    machine = lab.keep(Network(["lb"]))["lb"]
+    lab.gossipd("lb", machine.host, machine.inside, settings={"api": {"token": "secret"}}).start()
+    with machine.inside(), Browser(800, 600, "--no-proxy-server", "--host-resolver-rules=MAP * 127.0.0.1") as browser:
+        for host in ("lb.test", "localhost"):
+            browser.open(f"http://{host}:{API_PORT}/")
+            for path in ("/v1/catalog/nodes?token=secret", "/v1/status/leader"):
+                assert [text.split(";")[0] for text in browser.run(script, path)] == [
+                    "web pages may not use this API"
+                ] * 3
+                assert get(API_PORT, path, Host=host)[0] == 200
 
 
 def test_a_port_in_use_ends_the_start(lab):

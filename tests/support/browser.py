@@ -43,7 +43,7 @@ return point;
 class Browser:
     """A browser window of the given size. The test is skipped if Chromium is not installed."""
 
-    def __init__(self, width: int = 1200, height: int = 900) -> None:
+    def __init__(self, width: int = 1200, height: int = 900, *options: str) -> None:
         program = need_program("chromium", "pages")
         driver = need_program("chromedriver", "pages")
         self._home = tempfile.TemporaryDirectory(prefix="browser-")
@@ -58,7 +58,7 @@ class Browser:
         assert self._driver.stdout is not None
         started = next(line for line in self._driver.stdout if "started successfully" in line)
         self._port = int(re.findall(r"\d+", started)[-1])
-        flags = [*FLAGS, f"--window-size={width},{height}"]
+        flags = [*FLAGS, *options, f"--window-size={width},{height}"]
         if os.geteuid() == 0:
             flags.append("--no-sandbox")
         self._session = self._request(

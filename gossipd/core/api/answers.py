@@ -13,7 +13,7 @@ from itertools import chain
 from gossipd import __version__
 from gossipd.core.addresses import format_address
 from gossipd.core.api.directory import Directory
-from gossipd.core.api.documents import InstanceEntry, Labels, NodeEntry, Parts, encode
+from gossipd.core.api.documents import InstanceEntry, Labels, NodeCheck, NodeEntry, Parts, as_unicode, encode
 from gossipd.core.api.requests import ANY_STATE, Route, Selection
 from gossipd.core.swim.table import Member
 
@@ -70,6 +70,9 @@ def answer(directory: Directory, selection: Selection, own: Member) -> Iterable[
             return _array((node.document,) if _has_meta(node, selection) else () for node in nodes)
         case Route.NODE:
             return [encode(_node(directory, selection.name))]
+        case Route.NODE_CHECKS:
+            check = _find_node(directory, selection.name)
+            return _array(_node_checks(directory, check, ANY_STATE) if check else ())
         case Route.MEMBERS:
             return _array(directory.members[name] for name in sorted(directory.members))
         case Route.SELF:
@@ -79,6 +82,8 @@ def answer(directory: Directory, selection: Selection, own: Member) -> Iterable[
             return [encode([directory.datacenter])]
         case Route.LEADER:
             return [encode(format_address(own.address))]
+        case Route.PEERS:
+            return [encode([format_address(own.address)])]
 
 
 def _array(items: Iterable[Parts]) -> Iterator[Parts]:
@@ -102,7 +107,10 @@ def _instances(directory: Directory, selection: Selection) -> Iterator[InstanceE
     for name in sorted(instances):
         one = instances[name]
         matches = _has_meta(one.node, selection) and all(map(one.has_tag, selection.tags))
-        yield one if matches and (one.used or not selection.passing) else None
+        if matches and selection.passing:
+            yield one.as_passing() if one.used else None
+        else:
+            yield one if matches else None
 
 
 def _checks(instances: Iterable[InstanceEntry | None], state: str) -> Iterator[Parts]:
@@ -116,10 +124,12 @@ def _checks(instances: Iterable[InstanceEntry | None], state: str) -> Iterator[P
 def _all_checks(directory: Directory, selection: Selection) -> Iterator[Parts]:
     for name in sorted(directory.nodes):
         check = directory.nodes[name]
-        matches = _has_meta(check.node, selection)
-        yield check.document if matches and selection.name in (ANY_STATE, check.status) else ()
-        if matches:
-            yield from _checks(directory.by_node.get(name, {}).values(), selection.name)
+        yield from _node_checks(directory, check, selection.name) if _has_meta(check.node, selection) else [()]
+
+
+def _node_checks(directory: Directory, check: NodeCheck, state: str) -> Iterator[Parts]:
+    yield check.document if state in (ANY_STATE, check.status) else ()
+    yield from _checks(directory.by_node.get(check.node.name, {}).values(), state)
 
 
 def _services(directory: Directory, selection: Selection) -> Iterator[Parts]:
@@ -147,11 +157,16 @@ def _unique(texts: Iterable[str]) -> Iterator[Parts]:
         seen.add(text)
 
 
+def _find_node(directory: Directory, name: str) -> NodeCheck | None:
+    """Find a node by the name that clients see. Its case matters only if it tells members apart."""
+    lowercase = as_unicode(name).lower()
+    namesakes = (check for other, check in directory.nodes.items() if as_unicode(other).lower() == lowercase)
+    return directory.nodes.get(name) or next(namesakes, None)
+
+
 def _node(directory: Directory, name: str) -> object:
-    """Return a node with its services, or None. The case of the name matters only if it tells members apart."""
-    lowercase = name.lower()
-    namesakes = (check for other, check in directory.nodes.items() if other.lower() == lowercase)
-    check = directory.nodes.get(name) or next(namesakes, None)
+    """Return a node with its services, or None."""
+    check = _find_node(directory, name)
     if check is None:
         return None
     instances = directory.by_node.get(check.node.name, {})

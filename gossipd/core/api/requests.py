@@ -45,15 +45,19 @@ class Route(StrEnum):
     DATACENTERS = "/v1/catalog/datacenters"
     HEALTH = "/v1/health/service/"
     CHECKS = "/v1/health/checks/"
+    NODE_CHECKS = "/v1/health/node/"
     STATE = "/v1/health/state/"
     SELF = "/v1/agent/self"
     MEMBERS = "/v1/agent/members"
     LEADER = "/v1/status/leader"
+    PEERS = "/v1/status/peers"
 
 
 SERVICE_ROUTES = Route.SERVICE, Route.HEALTH, Route.CHECKS
-LOCAL_ROUTES = Route.DATACENTERS, Route.SELF, Route.LEADER
-LABELED_ROUTES = *SERVICE_ROUTES, Route.SERVICES, Route.NODE, Route.STATE
+NODE_ROUTES = Route.NODE, Route.NODE_CHECKS
+PUBLIC_ROUTES = Route.DATACENTERS, Route.LEADER, Route.PEERS  # As in Consul, these need no token.
+LOCAL_ROUTES = *PUBLIC_ROUTES, Route.SELF
+LABELED_ROUTES = *SERVICE_ROUTES, *NODE_ROUTES, Route.SERVICES, Route.STATE
 
 
 class Selection(NamedTuple):
@@ -72,6 +76,7 @@ class Request(NamedTuple):
     selection: Selection
     known_index: int
     wait_s: float
+    has_token: bool = False
 
 
 def split_target(target: str) -> tuple[str, Parameters]:
@@ -108,7 +113,7 @@ def _parse_selection(path: str, parameters: Parameters) -> Selection:
         routes = ", ".join(f"{route}NAME" if route.endswith("/") else route for route in Route)
         message = f"gossipd has no key-value store, sessions or Connect, and serves only these routes: {routes}"
         raise Refusal(HTTPStatus.NOT_IMPLEMENTED, message)
-    name = path.removeprefix(route) if route is Route.NODE else path.removeprefix(route).lower()
+    name = path.removeprefix(route) if route in NODE_ROUTES else path.removeprefix(route).lower()
     if route is Route.STATE and name not in (ANY_STATE, PASSING, WARNING, CRITICAL):
         raise _bad_request(f"the state must be {ANY_STATE}, {PASSING}, {WARNING} or {CRITICAL}")
     if route.endswith("/") and (not name or (route in SERVICE_ROUTES and "/" in name)):

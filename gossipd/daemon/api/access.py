@@ -9,7 +9,7 @@ import h11
 
 from gossipd.base.text import to_bytes, to_text
 from gossipd.config.sections import ApiSection
-from gossipd.core.api.requests import Refusal, Request, parse_request, split_target
+from gossipd.core.api.requests import PUBLIC_ROUTES, Refusal, Request, parse_request, split_target
 from gossipd.model.loopback_host import LOOPBACK_HOST
 
 READ_ONLY = (
@@ -22,15 +22,18 @@ def admit(head: h11.Request, settings: ApiSection) -> Request:
     """Return what a request asks for. Raises Refusal."""
     headers = dict(head.headers)
     path, parameters = split_target(to_text(head.target))
-    if b"origin" in headers or headers.get(b"sec-fetch-site", b"none") != b"none":
+    is_loopback = bool(LOOPBACK_HOST.fullmatch(to_text(headers.get(b"host", b""))))
+    has_token = False
+    if _may_be_from_page(headers, is_loopback):
         raise Refusal(HTTPStatus.FORBIDDEN, "web pages may not use this API; for a browser, run: gossipctl web")
     if settings.token:
         scheme, _, credentials = headers.get(b"authorization", b"").partition(b" ")
         bearer = credentials.strip() if scheme.lower() == b"bearer" else b""
         token = headers.get(b"x-consul-token") or bearer or to_bytes(parameters.get("token", [""])[0])
-        if not compare_digest(token, to_bytes(settings.token)):
+        has_token = compare_digest(token, to_bytes(settings.token))
+        if not has_token and path not in PUBLIC_ROUTES:
             raise Refusal(HTTPStatus.FORBIDDEN, "the token is wrong or missing; send api.token as X-Consul-Token")
-    elif not LOOPBACK_HOST.fullmatch(to_text(headers.get(b"host", b""))):
+    elif not is_loopback:
         raise Refusal(HTTPStatus.FORBIDDEN, "without api.token, the Host must be localhost or a loopback address")
     if head.method != b"GET":
         raise Refusal(HTTPStatus.METHOD_NOT_ALLOWED, READ_ONLY)
@@ -38,4 +41,18 @@ def admit(head: h11.Request, settings: ApiSection) -> Request:
         raise Refusal(HTTPStatus.BAD_REQUEST, "a request may not have a body; put its parameters into the URL")
     for key, header in (("ns", b"x-consul-namespace"), ("partition", b"x-consul-partition")):
         parameters.setdefault(key, []).append(to_text(headers.get(header, b"")))
-    return parse_request(path, parameters, settings.datacenter)
+    return parse_request(path, parameters, settings.datacenter)._replace(has_token=has_token)
+
+
+def _may_be_from_page(headers: dict[bytes, bytes], is_loopback: bool) -> bool:
+    """Return True if a web page may have caused a request.
+
+    Browsers say so only to loopback and over TLS. Elsewhere, any request of a browser counts. A page can change
+    User-Agent, but not the traits below. Deno's fetch lacks only the first, and Node's only the last.
+    """
+    if b"origin" in headers:
+        return True
+    if is_loopback or b"sec-fetch-site" in headers:
+        return headers.get(b"sec-fetch-site", b"none") != b"none"
+    has_browser_encoding = b"deflate" in headers.get(b"accept-encoding", b"") or b"range" in headers
+    return has_browser_encoding and b"accept-language" in headers and b"sec-fetch-mode" not in headers

@@ -56,6 +56,7 @@ class ApiServer:
         self._file = file
         self._connections = 0
         self._connections_max = min(CONNECTIONS_MAX, int(resource.getrlimit(resource.RLIMIT_NOFILE)[0] * FILES_SHARE))
+        self._anonymous: dict[trio.abc.Stream, trio.CancelScope] = {}  # Those yet to send the token, oldest first.
         self._refused = 0
         self._parsing_turn = trio.Lock()
         self._sending_turn = trio.CapacityLimiter(SENDERS_MAX)
@@ -77,9 +78,9 @@ class ApiServer:
             await self._file.flush()
 
     @contextmanager
-    def _waiting(self, timeout_s: float) -> Iterator[None]:
-        """Cancel the block after this time, or when the server closes."""
-        with trio.move_on_after(0 if self._is_closing else timeout_s) as scope:
+    def _waiting(self, deadline: float) -> Iterator[None]:
+        """Cancel the block at this time, or when the server closes."""
+        with trio.move_on_at(-inf if self._is_closing else deadline) as scope:
             self._waits.add(scope)
             try:
                 yield
@@ -91,21 +92,31 @@ class ApiServer:
         with self._waiting(inf):
             while True:
                 stream, _ = await accept_stream(self._engine, listener, "API clients")
-                if self._connections < self._connections_max:
+                if self._connections < self._connections_max or self._evict():
                     self._connections += 1
-                    tasks.start(self._serve, stream)
+                    scope = trio.CancelScope()
+                    if self._settings.token:
+                        self._anonymous[stream] = scope
+                    tasks.start(self._serve, stream, scope)
                 else:
                     tasks.start(self._turn_away, stream)
 
-    async def _serve(self, stream: trio.abc.Stream) -> None:
+    def _evict(self) -> bool:
+        """Close the oldest connection that has not sent the token. Return False if there is none."""
+        if oldest := next(iter(self._anonymous), None):
+            self._anonymous.pop(oldest).cancel()
+        return oldest is not None
+
+    async def _serve(self, stream: trio.abc.Stream, scope: trio.CancelScope) -> None:
         http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
         try:
-            with suppress(trio.BrokenResourceError, trio.TooSlowError):
+            with scope, suppress(trio.BrokenResourceError, trio.TooSlowError):
                 limit_buffers(stream)
                 while await self._exchange(stream, http) and await self._wait_for_request(stream, http):
                     http.start_next_cycle()
         finally:
             self._connections -= 1
+            self._anonymous.pop(stream, None)
             await trio.aclose_forcefully(stream)
 
     async def _turn_away(self, stream: trio.abc.Stream) -> None:
@@ -122,7 +133,7 @@ class ApiServer:
     async def _wait_for_request(self, stream: trio.abc.Stream, http: h11.Connection) -> bool:
         """Wait for the first byte of a further request, and return False if there is none."""
         if not http.trailing_data[0]:
-            with self._waiting(IDLE_S):
+            with self._waiting(trio.current_time() + IDLE_S):
                 await _receive(stream, http)
         return bool(http.trailing_data[0])
 
@@ -132,6 +143,8 @@ class ApiServer:
             request = await self._read_request(stream, http)
             if request is None:
                 return False
+            if request.has_token:
+                self._anonymous.pop(stream, None)
             index, body = await self._answer(stream, http, request)
         except Refusal as refusal:
             # The traceback would keep the parsed headers, which can take half a megabyte.
@@ -175,15 +188,26 @@ class ApiServer:
     async def _answer(self, stream: trio.abc.Stream, http: h11.Connection, request: Request) -> tuple[int, Body]:
         """Return the index and the body for a request, after its wait. Raises Refusal.
 
+        It also waits out a doubt, because Traefik pauses for ever longer after each error, and misses drains.
         Any input ends the wait. Usually it shows that the client has gone, which must free its connection.
         """
-        index, body = await self._view.read(request.selection)
-        if index != request.known_index:
-            return index, body
-        del body
-        with self._waiting(request.wait_s), self._view.until_changed(request.selection, index):
-            await _receive(stream, http)
-        return await self._view.read(request.selection)
+        view = self._view
+        deadline = trio.current_time() + request.wait_s
+        while not self._is_closing and trio.current_time() < deadline:
+            is_in_doubt = False
+            try:
+                index, body = await view.read(request.selection)
+                if index != request.known_index:
+                    return index, body
+                del body
+            except Refusal:
+                if not (request.known_index or view.doubts.is_brief):
+                    raise
+                is_in_doubt = True
+            with self._waiting(deadline), view.until_changed(request.selection, is_in_doubt):
+                await _receive(stream, http)
+                break
+        return await view.read(request.selection)
 
     async def _refuse(self, stream: trio.abc.Stream, http: h11.Connection, refusal: Refusal) -> None:
         """Send a refusal as the last response of a connection."""
@@ -193,7 +217,7 @@ class ApiServer:
         headers = {"Content-Type": "text/plain; charset=utf-8", "Allow": "GET", "Connection": "close"}
         with suppress(h11.LocalProtocolError):  # h11 rejects the body if the method is HEAD.
             await self._send(stream, http, refusal.status, headers, body)
-        with self._waiting(LINGER_S):
+        with self._waiting(trio.current_time() + LINGER_S):
             if isinstance(stream, trio.abc.HalfCloseableStream):
                 await stream.send_eof()
             while await stream.receive_some():

@@ -42,7 +42,8 @@ class ApiView:
         self._lock = trio.Lock()  # This is held while the directory is updated or read.
         self._is_due = trio.Event()
         self._labels_deadline = inf
-        self._waiting: dict[trio.CancelScope, tuple[Selection, int]] = {}
+        self._waiting: dict[trio.CancelScope, tuple[Selection, int, bool]] = {}
+        self._counter = self.directory.counter  # That of the last complete update.
         self._bodies: dict[tuple[Selection, int], Body] = {}
         engine.node.serf.roster.member_listeners.append(self._note_change)
         catalog.get().listeners.append(self._note_change)
@@ -57,7 +58,7 @@ class ApiView:
                 is_behind = self._catalog.version != self._engine.node.members_version
             await trio.sleep(PAUSE_S)
             if not is_behind:
-                with trio.move_on_after(DOUBT_POLL_S if self.doubts.is_uncertain and self._waiting else inf):
+                with trio.move_on_after(DOUBT_POLL_S if self._has_doubts() and self._waiting else inf):
                     await self._is_due.wait()
 
     async def read(self, selection: Selection) -> tuple[int, Body]:
@@ -66,23 +67,30 @@ class ApiView:
         async with self._lock:
             await self._update()
             await self._wait_for_first_labels()
+            self._refuse_if_in_doubt(selection)
             index = self.directory.index_of(selection)
             body = self._bodies.get((selection, index)) or await self._build(selection, index)
-            if doubt := self.doubts.about(selection, body.is_empty):
-                raise Refusal(HTTPStatus.SERVICE_UNAVAILABLE, doubt)
+            self._refuse_if_in_doubt(selection, body.is_empty)
             return index, body
 
+    def _refuse_if_in_doubt(self, selection: Selection, is_empty: bool = False) -> None:
+        if doubt := self.doubts.about(selection, is_empty):
+            raise Refusal(HTTPStatus.SERVICE_UNAVAILABLE, doubt)
+
     @contextmanager
-    def until_changed(self, selection: Selection, index: int) -> Iterator[None]:
-        """Cancel the block when a selection no longer has the index that `read` has just returned."""
+    def until_changed(self, selection: Selection, is_in_doubt: bool) -> Iterator[None]:
+        """Cancel the block when `read` may have another result than it has just had."""
         with trio.CancelScope() as scope:
-            self._waiting[scope] = selection, index
-            if self.doubts.is_uncertain:
+            self._waiting[scope] = selection, self.directory.index_of(selection), is_in_doubt
+            if self._has_doubts():
                 self._note_change()
             try:
                 yield
             finally:
                 del self._waiting[scope]
+
+    def _has_doubts(self) -> bool:
+        return self.doubts.is_uncertain or self.doubts.awaits_labels
 
     def _note_change(self, *_: object) -> None:
         self._is_due.set()
@@ -90,17 +98,19 @@ class ApiView:
     async def _update(self) -> None:
         """Bring the directory and the doubts up to date, and wake the requests that this concerns."""
         zones = self._zones.get()
-        counter = self.directory.counter
         while self.directory.is_outdated:
             self.directory.update(MEMBERS_PER_UPDATE)
             self._engine.run_in_core(self._labels.advance)
             await trio.lowlevel.checkpoint()
             zones = self._zones.get()
-        self.doubts.review(zones, self._engine.clock())
-        if self.directory.counter != counter:
+        earlier_doubts = self.doubts.state
+        self.doubts.review(zones, self._zones.is_incomplete, self._engine.clock())
+        doubts_differ = self.doubts.state != earlier_doubts
+        if self.directory.counter != self._counter or doubts_differ:
+            self._counter = self.directory.counter
             self._bodies.clear()
-            for scope, (selection, index) in self._waiting.items():
-                if self.directory.index_of(selection) != index:
+            for scope, (selection, index, is_in_doubt) in self._waiting.items():
+                if self.directory.index_of(selection) != index or (is_in_doubt and doubts_differ):
                     scope.cancel()
 
     async def _wait_for_first_labels(self) -> None:

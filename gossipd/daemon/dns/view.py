@@ -25,6 +25,7 @@ class CurrentZones:
     """Updates the zones when they are read after a change of the member list. It has no task and no timer."""
 
     def __init__(self, engine: Engine, catalog: CurrentCatalog, readiness: ViewReadiness, settings: DnsSection) -> None:
+        self.is_incomplete = True  # The zones are uncertain for another reason than a minority of awaited members.
         self._engine = engine
         self._catalog = catalog
         self._readiness = readiness
@@ -63,13 +64,18 @@ class CurrentZones:
             if not await self._wait_for_address():
                 return
             self._rejoin_deadline = min(self._rejoin_deadline, clock() + HOLD_S)
-        while clock() < self._rejoin_deadline and (node.is_adding_members or self.get().is_uncertain):
+        while clock() < self._rejoin_deadline and self._is_rejoining():
             await trio.sleep(HOLD_POLL_S)
         deadline = self._merge_deadline = min(self._merge_deadline, clock() + HOLD_S)
         while clock() < deadline and node.is_adding_members:
             await trio.sleep(HOLD_POLL_S)
         if not node.is_adding_members:
             self._merge_deadline = inf
+
+    def _is_rejoining(self) -> bool:
+        """Count the members that peers have lost too, since their daemons may have crashed along with this one."""
+        node = self._engine.node
+        return node.is_adding_members or self.get().is_uncertain or bool(node.serf.missed_departures.absent())
 
     async def _wait_for_address(self) -> bool:
         """Wait up to HOLD_S for the node's first address, and return True if it has one."""
@@ -99,9 +105,10 @@ class CurrentZones:
         awaited = node.serf.missed_departures.awaited()
         # Another reader may have updated the catalog from a list that was still incomplete.
         has_stale_doubt = self._zones.is_uncertain and self._catalog.version != node.members_version
+        self.is_incomplete = has_stale_doubt or self._is_list_incomplete()
         self._version = self._catalog.version
         self._zones.set_doubts(
-            bool(awaited) or has_stale_doubt or self._is_list_incomplete(),
+            bool(awaited) or self.is_incomplete,
             (announcement.service for member in awaited for announcement in services_of(member)),
         )
 

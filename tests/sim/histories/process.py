@@ -137,7 +137,7 @@ class Process:
         zones = self._zones.get()
         while self._directory.is_outdated:
             self._directory.update(2)
-        self._doubts.review(zones, self.clock())
+        self._doubts.review(zones, self._zones.is_incomplete, self.clock())
         entry = zones.find((service.encode(), b"service", b"test"))
         used = {one.node.host for one in self._directory.by_service.get(service, {}).values() if one.used}
         if self._doubts.about(Selection(Route.HEALTH, service), is_empty=not used):

@@ -10,6 +10,7 @@ import trio
 
 from gossipd.core.api.requests import PARAMETERS_MAX
 from gossipd.daemon.api.view import BODIES_MAX
+from gossipd.daemon.dns.view import HOLD_S
 from gossipd.daemon.readiness import RETURN_TIMEOUT_S
 from gossipd.model.stops import Stop, StopKind
 from tests.support.name_server import look_up, provider, summary
@@ -25,7 +26,14 @@ SHOP = (
     web(4, status="failed"),
     web(5, status="left"),
 )
-LISTS = ("catalog/services", "catalog/nodes", "health/state/any", "agent/members", "catalog/node/web1")
+LISTS = (
+    "catalog/services",
+    "catalog/nodes",
+    "health/state/any",
+    "health/node/web1",
+    "agent/members",
+    "catalog/node/web1",
+)
 
 
 @in_virtual_time
@@ -35,7 +43,7 @@ async def test_an_instance_has_the_fields_that_consuls_clients_read():
         assert UUID(entry["Node"]["ID"]) != UUID(other["Node"]["ID"])
         node = {"ID": entry["Node"]["ID"], "Node": "web1", "Address": "10.0.0.1", "Datacenter": "fra"}
         node["TaggedAddresses"] = {"lan": "10.0.0.1"}
-        service = {"ID": "web", "Tags": ["canary", "v2", "Rule=Host(`a`)"], "Address": "", "Port": 80}
+        service = {"ID": "web", "Tags": ["canary", "v2", "Rule=Host(`a`)"], "Address": "10.0.0.1", "Port": 80}
         service |= {"Meta": {"version": "2"}, "Weights": {"Passing": 1, "Warning": 1}}
         assert entry["Node"] == node | {"Meta": {"rack": "r:1"}}
         assert entry["Service"] == service | {"Service": "web"}
@@ -43,6 +51,8 @@ async def test_an_instance_has_the_fields_that_consuls_clients_read():
         assert (await api.get("catalog/service/web")).body[0] == flat | {f"Service{k}": v for k, v in service.items()}
         assert (await api.get("catalog/node/WEB1")).body["Services"]["web"] == entry["Service"]
         assert (await api.get("health/checks/web")).body[0] == entry["Checks"][1]
+        checks = (await api.get("health/node/WEB1")).body
+        assert sorted(check["CheckID"] for check in checks) == ["serfHealth", "service:db", "service:web"]
         assert (await api.get("agent/self?dc=FRA")).body["Config"]["Datacenter"] == "fra"
 
 
@@ -50,7 +60,7 @@ async def test_an_instance_has_the_fields_that_consuls_clients_read():
 async def test_only_unused_instances_are_critical():
     async with running(*SHOP, served=[BLOB]) as api:
         assert (await api.get()).worst == ["passing", "critical", "critical", "critical"]
-        assert (await api.get("health/service/db?passing")).worst == ["warning"]
+        assert (await api.get("health/service/db")).worst == ["warning"]
         critical = (await api.get("health/state/critical")).body
         assert [(check["Node"], check["CheckID"]) for check in critical] == [
             ("web2", "service:web"),
@@ -61,6 +71,19 @@ async def test_only_unused_instances_are_critical():
         assert critical[0]["Output"] == "connection refused"
         assert [member["Status"] for member in (await api.get("agent/members")).body] == [1, 1, 1, 1, 4, 3]
         assert [node["Node"] for node in (await api.get("catalog/nodes")).body] == "me web1 web2 web3 web4".split()
+
+
+@in_virtual_time
+async def test_consul_template_keeps_the_instances_to_which_gossipd_falls_back():
+    """It asks for `passing`, and then drops each instance whose worst check has another status."""
+    async with running(web(1)) as api:
+        stopped = web(1, status="left")
+        stopped.last_stop = Stop(1, StopKind.DAEMON)
+        for member in (web(1, status="failed"), stopped, web(1, DOWN)):
+            api.add(member)
+            response = await api.get(f"{WEB}?passing=1&stale=")
+            assert (response.worst, (await api.get()).worst) == (["passing"], ["warning"])
+        assert response.body[0]["Checks"][1]["Output"] == "connection refused"
 
 
 @in_virtual_time
@@ -86,6 +109,8 @@ async def test_filters_must_all_match():
             "health/service/none": [],
             "catalog/node/none": None,
             "catalog/datacenters": ["dc1"],
+            "health/node/none": [],
+            "status/peers": ["10.9.0.1:7946"],
             "status/leader": "10.9.0.1:7946",
         }.items():
             assert (await api.get(target)).body == body
@@ -95,12 +120,16 @@ async def test_filters_must_all_match():
 async def test_any_text_stays_text():
     texts = ['"\\ud800"', "\U00010000", '"]},\n', "\udcff"]
     blob = blob_of(*texts, **dict.fromkeys(texts, texts[0]))
-    members = web(1, blob=blob, tags=dict.fromkeys(texts, texts[1])), provider("x/ é", "fd00::1")
+    members = web(1, blob=blob, tags=dict.fromkeys(texts, texts[1])), provider("x/ é\udce9", "fd00::1")
+    texts[-1] = "\ufffd"
     async with running(*members, served=[blob]) as api:
         entry = (await api.get()).body[0]
         assert entry["Service"]["Tags"] == texts and entry["Service"]["Meta"] == dict.fromkeys(texts, texts[0])
         assert entry["Node"]["Meta"] == dict.fromkeys(texts, texts[1])
-        assert (await api.get("catalog/node/x%2F%20%C3%A9")).body["Node"]["Address"] == "fd00::1"
+        for last in ("%E9", "%EF%BF%BD"):
+            assert (await api.get(f"catalog/node/x%2F%20%C3%A9{last}")).body["Node"]["Address"] == "fd00::1"
+        for target in LISTS:
+            assert "\\udc" not in repr((await api.get(target)).body)
 
 
 @in_virtual_time
@@ -136,6 +165,28 @@ async def test_after_a_start_lists_wait_for_the_cluster_and_then_omit_the_servic
         api.not_ready = ""
         with trio.fail_after(0.2):
             assert list((await read_response(stream)).body) == ["db", "web"]
+
+
+@pytest.mark.parametrize(
+    ("missing", "target", "seconds"),
+    [
+        (web(2, ""), "catalog/services", HOLD_S),
+        (web(2), "health/state/any", HOLD_S),
+        (web(2), "catalog/nodes", 10),
+        (web(2, tags={"service:db": "1"}), "catalog/services", 10),
+    ],
+)
+@in_virtual_time
+async def test_a_list_waits_for_a_missing_member_only_if_it_would_be_short(missing, target, seconds):
+    async def give_up():
+        await trio.sleep(10)
+        api.missing = []
+
+    async with running(web(1), not_ready="half are back") as api, trio.open_nursery() as nursery:
+        api.missing, api.not_ready = [missing], ""
+        nursery.start_soon(give_up)
+        assert (await api.get(target)).status == 200
+        assert trio.current_time() == pytest.approx(seconds, abs=0.2)
 
 
 @in_virtual_time
@@ -189,8 +240,8 @@ async def test_after_any_changes_the_api_agrees_with_dns_and_equal_indexes_mean_
                 assert response.status == (503 if code == "SERVFAIL" else 200)
                 if response.status == 200:
                     assert [entry["Node"]["Address"] for entry in response.body] == hosts
-                    assert "critical" not in response.worst
-            for target in (WEB, *LISTS[:3]):
+                    assert set(response.worst) <= {"passing"}
+            for target in (WEB, *LISTS[:4]):
                 if (response := await api.get(target)).status == 200:
                     assert seen.setdefault((target, response.index), response.body) == response.body
                     if target == WEB:

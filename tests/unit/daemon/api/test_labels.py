@@ -40,7 +40,8 @@ async def test_an_instance_is_critical_until_its_labels_arrive_and_status_says_s
     async with running(web(1, blob=OLD), web(2)) as api:
         assert [(await api.get(one)).status for one in (WEB, "catalog/services", "catalog/nodes")] == [503, 503, 200]
         await trio.sleep(FETCH_TIMEOUT_S)
-        response = await api.get(f"{WEB}?passing")
+        assert (await api.get(f"{WEB}?passing")).worst == ["passing", "passing"]
+        response = await api.get()
         assert response.worst == ["critical", "passing"] and api.reasons() == []
         await trio.sleep(MISSING_GRACE_S)
         assert api.reasons() == ["the API lacks the current labels of web1: late"]

@@ -8,11 +8,13 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.core.api.requests import WAIT_MAX_S, WAIT_S
+from gossipd.core.api.requests import WAIT_MAX_S, WAIT_S, Route
 from gossipd.daemon.api import server
 from gossipd.daemon.api.server import CONNECTIONS_MAX, HEAD_BYTES_MAX, HEAD_S, IDLE_S, LINGER_S, REFUSED_MAX, RESPONSE_S
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.api.fakes import DOWN, WEB, read_response, request, running, web
+
+REMOTE = "Host: lb\r\nX-Consul-Token: secret\r\nAccept-Encoding: gzip, deflate\r\n"
 
 
 async def waiting(api, target=WEB, wait=""):
@@ -53,6 +55,29 @@ async def test_without_a_change_a_request_waits_for_its_time(wait, seconds):
     async with running(web(1)) as api:
         assert (await read_response(await waiting(api, wait=wait))).names == ["web1"]
         assert trio.current_time() == pytest.approx(seconds)
+
+
+@pytest.mark.parametrize("target", [WEB, "health/service/none", "catalog/services", "health/state/any"])
+@in_virtual_time
+async def test_a_request_with_an_index_is_held_during_a_doubt(target):
+    async with running(web(1, DOWN), not_ready="half are back") as api:
+        stream = await api.send(request(f"{target}?index=1"))
+        assert ((await api.get(f"{target}?index=1&wait=5s")).status, trio.current_time()) == (503, 5)
+        api.not_ready = ""
+        with trio.fail_after(0.2):
+            assert (await read_response(stream)).status == 200
+
+
+@in_virtual_time
+async def test_a_change_that_is_in_doubt_is_told_when_the_doubt_ends():
+    async with running(web(1)) as api:
+        stream = await waiting(api)
+        api.not_ready = "a member responds again"
+        api.add(web(1, DOWN))
+        await trio.sleep(5)
+        api.not_ready = ""
+        with trio.fail_after(0.2):
+            assert (await read_response(stream)).worst == ["warning"]
 
 
 @in_virtual_time
@@ -101,12 +126,43 @@ async def test_a_stop_answers_waiting_clients_and_their_index_does_not_block_aft
         ("secret", "Host: lb\r\nAuthorization: Basic secret", 403),
         ("secret", "Host: lb\r\nX-Consul-Token: sécret", 403),
         ("secret", "Host: localhost", 403),
+        ("secret", f"{REMOTE}User-Agent: Mozilla/5.0 Chrome/140\r\nAccept-Language:", 403),
+        ("secret", f"{REMOTE}User-Agent: curl\r\nAccept-Language: en", 403),
+        ("secret", f"{REMOTE}User-Agent: Mozilla/5.0\r\nAccept-Language: en\r\nSec-Fetch-Site: none", 200),
+        ("secret", f"{REMOTE}User-Agent: Mozilla/5.0 PowerShell/7.4", 200),
+        ("secret", f"{REMOTE}User-Agent: node\r\nAccept-Language: *\r\nSec-Fetch-Mode: cors", 200),
+        ("secret", REMOTE.replace("deflate", "br") + "Accept-Language: *", 200),
+        ("secret", REMOTE.replace("gzip, deflate", "identity") + "Accept-Language: *\r\nRange: bytes=0-", 403),
+        ("", "Host: localhost\r\nUser-Agent: Mozilla/5.0\r\nAccept-Language: en", 200),
     ],
 )
 @in_virtual_time
 async def test_who_may_read(token, headers, status):
     async with running(web(1), token=token) as api:
         assert (await api.get(WEB, headers)).status == status
+
+
+@in_virtual_time
+async def test_three_routes_need_no_token():
+    async with running(web(1), token="secret") as api:
+        targets = [route.removeprefix("/v1/") for route in Route]
+        allowed = {one: status for one in targets if (status := (await api.get(one, "Host: lb")).status) != 403}
+        assert allowed == {"catalog/datacenters": 200, "status/leader": 200, "status/peers": 200}
+
+
+@pytest.mark.parametrize("data", [b"G", request(), request("status/leader")], ids=["slow", "refused", "idle"])
+@in_virtual_time
+async def test_connections_without_the_token_give_way_to_those_with_it(monkeypatch, data):
+    monkeypatch.setattr(server, "CONNECTIONS_MAX", 4)
+    async with running(web(1), token="secret") as api:
+        streams = []
+        for status in (200, 200, 200, 200, 429):
+            for _ in range(10):
+                await api.send(data)
+            streams.append(await api.send(request(f"{WEB}?token=secret")))
+            assert (await read_response(streams[-1])).status == status
+        await streams[0].send_all(request(f"{WEB}?token=secret"))
+        assert ((await read_response(streams[0])).status, trio.current_time()) == (200, 0)
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE", "OPTIONS", "HEAD", "CONNECT"])

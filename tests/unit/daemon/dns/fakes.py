@@ -29,6 +29,7 @@ class Cluster:
         self.is_adding_members = False
         self.not_ready = not_ready
         self.missing: list[Member] = []
+        self.lost: list[Member] = []  # Peers have lost these too.
         self.doubtful: list[Member] = []
         self._members = {member.name: member for member in members}
         self.catalog = CurrentCatalog(self)
@@ -58,6 +59,12 @@ class Cluster:
 
     def awaited(self) -> list[Member]:
         return self.missing
+
+    def unreported(self) -> list[Member]:
+        return []
+
+    def absent(self) -> list[Member]:
+        return self.missing + self.lost
 
     def uncertain_reason(self) -> str:
         return self.not_ready

@@ -115,6 +115,15 @@ async def test_half_of_the_members_are_not_enough_after_all_have_restarted():
 
 
 @in_virtual_time
+async def test_a_member_that_peers_have_lost_too_is_awaited_only_briefly():
+    cluster = Cluster(ONE)
+    cluster.lost = [TWO, THREE]
+    zones = current(cluster)
+    assert await waited_s(zones) == HOLD_S
+    assert answer(zones) == ("NOERROR", "10.0.0.1")
+
+
+@in_virtual_time
 async def test_queries_wait_for_each_merge_but_not_for_ever():
     cluster = Cluster()
     zones = current(cluster)
