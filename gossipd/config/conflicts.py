@@ -34,7 +34,7 @@ def conflict_errors(config: Config, rpc_needs_key: bool) -> Iterator[str]:
     if config.api.bind and not config.api.token and not is_loopback(_host_of(config.api.bind)):
         yield f"{config.where('api', 'bind')}: needs api.token, since it is not a loopback address"
     if (size := len(config.labels_blob())) > LABELS_BYTES_MAX:
-        names = ", ".join(service.name for service in config.services if service.labels or service.meta)
+        names = ", ".join(dict.fromkeys(one.name for one in config.services if one.labels or one.meta))
         yield f"the labels and meta of {names} take {size} bytes, but a machine may have only {LABELS_BYTES_MAX}"
     managed = config.managed_tags()
     if managed and config.serf_config().protocol < TAGS_SINCE:

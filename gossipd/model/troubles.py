@@ -180,6 +180,7 @@ class Trouble:
     plural_reason: str = ""  # The description for a group of such troubles, if `reason` does not fit several members.
     advice_member: str = ""  # The one member whose name or address the advice uses, if it does not fit all of them.
     services: tuple[str, ...] = ()  # The affected services. Only a summary of many troubles has more than one.
+    place: str = ""  # The place of the affected instance, if it is in a list.
     is_planned: bool = False  # The trouble is an outage that only drains and leaves have caused.
     # This is set if the reason or the advice may have a secret. Only this machine's administrators then see them,
     # and everyone else gets the trouble `without_secrets`.

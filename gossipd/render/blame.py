@@ -95,6 +95,8 @@ def _keys_with(record: Record, characters: set[str]) -> Iterator[str | None]:
     for key, value in record.items():
         if isinstance(value, dict):
             yield from _keys_with(value, characters)
+        elif isinstance(value, list):
+            yield from (inner for item in value if isinstance(item, dict) for inner in _keys_with(item, characters))
         elif isinstance(value, str) and not characters.isdisjoint(value):
             yield key
         if not characters.isdisjoint(key):
@@ -107,6 +109,8 @@ def _translate(record: Record, wanted: str | None, table: dict[int, str]) -> Rec
     def new_value(key: str, value: Any) -> Any:
         if isinstance(value, dict):
             return _translate(value, wanted, table)
+        if isinstance(value, list):
+            return [new_value(key, item) for item in value]
         return value.translate(table) if key == wanted and isinstance(value, str) else value
 
     return {key.translate(table) if wanted is _NAMES else key: new_value(key, value) for key, value in record.items()}

@@ -38,7 +38,7 @@ CASE_SENSITIVE_POSITION = 4
 
 QUOTED_CHARACTERS_MAX = 1024  # A message quotes this much of a printed text, which is more than any name or tag.
 
-NEEDS_SERVICE = "the field 'service' exists only with the option --service NAME of gossipctl render"
+NEEDS_SERVICE = "the fields 'service' and 'instances' exist only with the option --service NAME of gossipctl render"
 
 # A member's JSON record, as docs/json.md describes it.
 Record = dict[str, Any]
@@ -106,11 +106,13 @@ class Fields(dict[str, Any]):
         for key, value in record.items():
             if isinstance(value, dict):
                 self[key] = (Tags if key == "tags" else Fields)(value, member_name, trace)
+            elif key == "instances":
+                self[key] = [Fields(one, member_name, trace) for one in value]
 
     def __missing__(self, key: str) -> NoReturn:
         is_member = isinstance(super().get("tags"), Tags)
-        if key == "service" and is_member:
-            raise TemplateBug(f"{NEEDS_SERVICE}; for a tag, write tags.service")
+        if key in ("service", "instances") and is_member:
+            raise TemplateBug(f"{NEEDS_SERVICE}; for a tag, write tags.{key}")
         raise TemplateBug(f"there is no field {key!r}" + (f"; for a tag, write tags.{key}" if is_member else ""))
 
     def get(self, key: str, default: Any = None) -> Any:

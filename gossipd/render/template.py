@@ -158,9 +158,11 @@ class Template:
         lines = [
             field.lineno
             for loop in environment.parse(environment.loader.get_source(environment, name)[0]).find_all(nodes.For)
-            if yields_members(loop.iter) and isinstance(loop.target, nodes.Name)
+            if yields_members(loop.iter) and isinstance(loop.target, nodes.Name) and not _tests_for_service(loop)
             for field in loop.find_all(nodes.Getattr)
-            if field.attr == "service" and isinstance(field.node, nodes.Name) and field.node.name == loop.target.name
+            if field.attr in ("service", "instances")
+            and isinstance(field.node, nodes.Name)
+            and field.node.name == loop.target.name
         ]
         return min(lines, default=0)
 
@@ -177,3 +179,8 @@ class Template:
         else:
             text = reason or str(error) or type(error).__name__
         return f"{frames[-1].filename}: {text} (line {frames[-1].lineno})" if frames else f"{self.path}: {text}"
+
+
+def _tests_for_service(loop: nodes.For) -> bool:
+    """Return True if a loop has a condition such as `"service" in m`, and so also works without that field."""
+    return any(test.expr == nodes.Const("service") for test in loop.find_all(nodes.Compare))

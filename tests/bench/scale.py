@@ -1,6 +1,6 @@
 """Measures the costs that must not grow with the cluster: `python -m tests.bench.scale [--write]`.
 
-One real daemon serves DNS among stand-ins (stand_in.py). All have the same five services, which is the costliest case.
+One real daemon serves DNS among stand-ins (stand_in.py). All have two instances each of the same five services.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ from tests.support.name_server import ask
 from tests.support.processes import GOSSIP_PORT, Gossipd, Lab, free_host, wait_until
 
 SERVICES = ("web", "api", "db", "cache", "metrics")
-UP = {f"service:{name}": "80" for name in SERVICES}
-DOWN = "80:down:refused"
+BOTH_UP = "80:::80,81"
+UP = {f"service:{name}": BOTH_UP for name in SERVICES}
+DOWN = "80:down:refused:80/refused,81/refused"
 ROUNDS = 5
 CHANGES = 200
 CHANGE_INTERVAL_S = 0.05  # The members of a cluster share a budget of 20 updates a second.
@@ -86,7 +87,7 @@ def longest_pauses(members: int, phase_s: float = PHASE_S, sends_alerts: bool = 
         for phase in _phases(daemon, cluster):
             for number in range(round(phase_s / CHANGE_INTERVAL_S)):
                 index = number // 2 % members
-                cluster.change_tags((daemon.host, GOSSIP_PORT), index, {"service:api": "80" if number % 2 else DOWN})
+                cluster.change_tags((daemon.host, GOSSIP_PORT), index, {"service:api": BOTH_UP if number % 2 else DOWN})
                 kind = ("A", "AAAA", "SRV")[number % 3]
                 ask(daemon.host, f"{SERVICES[number % len(SERVICES)]}.service.internal", kind, tcp=number % 20 == 0)
                 time.sleep(CHANGE_INTERVAL_S)

@@ -10,7 +10,6 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from gossipd.model.services.tags import STOPPED, service_value
 from tests.bench.stand_in import StandIn
 from tests.packages.conftest import INSTALL, invocation
 from tests.support.paths import ROOT
@@ -252,7 +251,7 @@ def test_haproxy_always_has_a_server_while_one_instance_replaces_another(machine
     """The second instance is down, so it is in DNS exactly while the first one is drained."""
     machine.write("/etc/nginx/sites-available/default", "server { listen 8080; listen 8081; return 200 $server_port; }")
     machine.run("cat /usr/share/doc/gossipd/examples/render/haproxy-dns.cfg >>/etc/haproxy/haproxy.cfg")
-    with joined(machine, StandIn(1, KEY, {"service:web": service_value(8081, STOPPED)})):
+    with joined(machine, StandIn(1, KEY, {"service:web": "8081:down:stopped"})):
         # HAProxy handles the records in an order of its own, so only one of the two directions may leave a gap.
         for command, port in [
             ("systemctl restart nginx haproxy", 8080),

@@ -15,11 +15,12 @@ from gossipd.config.sections import DNS_PORT
 from tests.packages.guides import follow
 from tests.soak.balancing import RATE, REQUEST_TIMEOUT_S, Load, request
 from tests.support.booted import Booted, Machine
-from tests.support.pages import commands_in, text_of
+from tests.support.pages import commands_in, section_of
 from tests.support.processes import wait_until
 from tests.support.slow import sized
 
 BY_DNS, BY_RENDER = "lb", "lb2"  # the names of the balancers
+SET_UP = "Two web servers and a balancer"
 TEST_RATE = sized(25, RATE)  # requests per second
 WITHIN_S = 90.0
 STOPPED_S = 2.0  # how long a server stays stopped, so that a balancer that still uses it fails some requests
@@ -45,12 +46,12 @@ class Site:
 
     def set_up(self) -> None:
         """Type the page, set up the second balancer with the recipe `haproxy`, and make both unforgiving."""
-        follow("services.md", self.machines, ipv6=False)
+        follow("services.md", self.machines, ipv6=False, heading=SET_UP)
         self._set_up_balancers()
 
     def set_up_quickly(self) -> None:
         """Do the same for any number of servers, with only those commands of the page that configure something."""
-        for name, command, output in commands_in(text_of("services.md")):
+        for name, command, output in commands_in(section_of("services.md", SET_UP)):
             if not output and command != "systemctl restart nginx":
                 for machine in [self.lb] if name == BY_DNS else self.servers:
                     machine.run(command)

@@ -274,7 +274,7 @@ def test_prometheus_discovers_tags_and_metadata_and_follows_a_change(site):
     def found() -> dict[str, tuple[str, str, bool]]:
         return {
             labels["__address__"]: (
-                labels["instance"],
+                labels["node"],
                 labels.get("version", ""),
                 ",canary," in labels["__meta_consul_tags"],
             )

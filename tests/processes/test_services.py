@@ -181,7 +181,7 @@ def test_a_start_is_refused_rather_than_drop_a_drain_to_make_room_for_services(l
     web1 = lab.gossipd("web1")
     state = lab.directory / "state"
     state.mkdir()
-    saved = json.dumps({"drain": "yes", "notes": "x" * 470})
+    saved = json.dumps({"drain": "yes", "notes": "x" * 490})
     (state / "tags").write_text(saved)
     web1.config.write_text(WEB)
     command = ["env", f"STATE_DIRECTORY={state}", *web1.argv([])]

@@ -1,6 +1,7 @@
 """Whole incidents: what the person on call reads, and when. These are quick enough for `make test`."""
 
 from fnmatch import fnmatch
+from functools import partial
 
 import pytest
 
@@ -21,6 +22,10 @@ from tests.support.processes import ROOT
 # Each subject comes with the time by which it must have been sent, counted from the end of START.
 INCIDENTS = {
     "a deploy and a reboot": ("service a; wait 9; service a; reboot b; wait 30", {}),
+    "one of two instances": (
+        "second c steady; service c; wait 50",
+        {40: "Trouble: c: db@80 is down: connection refused", 70: "All clear: db@80 is up on c; *"},
+    ),
     "a power cut": ("cut c; wait 60", {45: C_IS_DOWN, 80: "All clear: db is available; c is back; it lasted 5?s"}),
     "the database returns first from a split": (
         "new d e; wait 10; mail c d e; split c d e; wait 60; split d e; wait 70",
@@ -181,3 +186,12 @@ def test_the_manual_lists_the_rules():
     manual = (ROOT / "man/gossipd-handlers.7").read_text()
     rules = [*holds.TOPIC_HOLDS, *holds.MESSAGE_HOLDS, holds.unsteady, *(rule for rule, _ in endings.ENDINGS)]
     assert [rule.__name__ for rule in rules if f".It Sy {rule.__name__} " not in manual] == []
+
+
+def test_instances_that_restart_slowly_in_turn_send_no_alert():
+    fleet = fleet_after(START + "second c steady")
+    announce = fleet._processes["c"].node.serf.local_node.set_service_states
+    for value in ["81:::80/stopped,81", "80:::80,81/stopped"] * 3 + ["80:::80,81"]:
+        fleet._world.run_in_core(fleet._world.hosts["c"], partial(announce, {"service:db": value}))
+        fleet.wait(22)
+    assert fleet.promises.mails == []

@@ -76,7 +76,7 @@ def test_a_drained_instance_of_a_stopped_daemon_is_out_and_its_outage_is_reporte
     for step in ("wait 5", "stop_daemon c", "wait 5"):
         fleet.apply(step)
     process = fleet._processes["a"]
-    assert (process.in_dns("cache"), process.in_dns("db")) == ([], ["10.1.0.2"])
+    assert ([*process.in_dns("cache")], [*process.in_dns("db")]) == ([], ["10.1.0.2"])
     assert [(one.cause, *one.services) for one in process.troubles()] == [("outage", "cache"), ("outage", "db")]
 
 

@@ -135,7 +135,7 @@ def undrain(
     client, daemon = _connect_again(connect)
     with client:
         result = _read_result(client, daemon, names, is_sent, obsolete)
-    not_up = [one.name for one in result.instances if one.name in awaited and one.state != ServiceState.UP]
+    not_up = [one.id for one in result.instances if one.name in awaited and one.state != ServiceState.UP]
     return replace(result, not_up=not_up)
 
 
@@ -157,18 +157,18 @@ def _fallbacks(names: Collection[str], node: str, members: list[Member]) -> dict
     others = [instance for instance in list_instances(members, names) if instance.member != node]
     up = {instance.name for instance in others if instance.state == ServiceState.UP}
     return {
-        name: [instance.member for instance in others if instance.name == name and instance.used]
+        name: sorted({instance.member for instance in others if instance.name == name and instance.used})
         for name in names
         if name not in up
     }
 
 
 def _services_down(connect: Callable[[], Client], names: Collection[str]) -> list[str]:
-    """Return those of the node's named services that are down."""
+    """Return the IDs of the node's instances of the named services that are down."""
     client, daemon = _connect_again(connect)
     client.close()
-    down = [name for name, service in services_in(daemon.tags).items() if service.state is ServiceState.DOWN]
-    return [name for name in down if name in names]
+    services = [service for name, service in services_in(daemon.tags).items() if name in names]
+    return [one.id for service in services for one in service.instances_in(ServiceState.DOWN)]
 
 
 def _connect_again(connect: Callable[[], Client]) -> tuple[Client, DaemonState]:

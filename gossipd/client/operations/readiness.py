@@ -1,4 +1,4 @@
-"""Waits until the members of a rolling run are ready: alive, with every service up that was up before.
+"""Waits until the members of a rolling run are ready: alive, with as many instances of each service up as before.
 
 Theory of operation
 -------------------
@@ -64,7 +64,7 @@ class Readiness:
         self._wait_s = plan.wait_s
         self._observer = observer
         self._expected: dict[str, set[str]] = {name: set() for name in names}
-        self._seen_up: set[tuple[str, str]] = set()  # each member and service that was up before the script ran there
+        self._seen_up: dict[tuple[str, str], int] = {}  # by member and service, the instances up before the script
         self._to_come = set(names)  # the members whose batch has not begun
         self.at_stake: set[str] = set()  # the services that those have up
         self._members: dict[str, Member] = {}  # the member list at the latest poll
@@ -77,10 +77,13 @@ class Readiness:
         with self._observer.during(Step.AWAITING_FIRST_CHECKS):
             self._read_members(self._connection.client())
             # A service that has not been checked yet is probably up, and must not be overlooked.
-            while monotonic() < deadline and any(service.reason == STARTING for _, service in self.services_not_up()):
+            while monotonic() < deadline and self._has_unchecked_instances():
                 sleep(POLL_INTERVAL_S)
                 self._read_members(self._connection.client())
         self._note_services_up(list(self._expected))
+
+    def _has_unchecked_instances(self) -> bool:
+        return any(one.reason == STARTING for _, service in self.services_not_up() for one in service.instances)
 
     def begin_batch(self, names: list[str]) -> None:
         """Note, from the latest poll, which services these members must have up after the script."""
@@ -91,9 +94,10 @@ class Readiness:
     def _note_services_up(self, names: list[str]) -> None:
         """From now on, require the services that these members have up. Also note which ones are at stake."""
         for name in names:
-            services = self._services_in(ServiceState.UP, name)
-            self._expected[name] |= services
-            self._seen_up.update((name, service) for service in services)
+            for said in self._services(name):
+                if count := len(said.instances_in(ServiceState.UP)):
+                    self._expected[name].add(said.service)
+                    self._seen_up[name, said.service] = max(count, self._needed(name, said))
         if not self._plan.is_forced:
             self.at_stake = {service for name in self._to_come for service in self._services_in(ServiceState.UP, name)}
 
@@ -106,7 +110,7 @@ class Readiness:
         """Return True if only instances that were out of use before the script hold the run up, as a standby does."""
         return bool(self.unready) and all(
             member.obstacle in (Obstacle.LAST_INSTANCE, Obstacle.SERVICES_NOT_UP)
-            and self._seen_up.isdisjoint((member.node, service) for service, _ in member.not_up)
+            and self._seen_up.keys().isdisjoint((member.node, service) for service, _ in member.not_up)
             for member in self.unready
         )
 
@@ -219,17 +223,21 @@ class Readiness:
     def _services(self, name: str) -> list[Announcement]:
         return list(announcements(self._members[name].tags)) if name in self._members else []
 
+    def _needed(self, name: str, said: Announcement) -> int:
+        """Return how many instances of an expected service must be up on a member."""
+        return self._seen_up.get((name, said.service), 1)
+
+    def _up_expression(self, name: str, said: Announcement) -> str:
+        """Return the values of a tag with enough instances up. In a list, each one that is down has a slash."""
+        needed = self._needed(name, said)
+        return UP_EXPRESSION if needed == 1 else f"[0-9]+:::[^/]*(/[^/]*){{0,{len(said.instances) - needed}}}"
+
     def _services_in(self, state: ServiceState, name: str) -> set[str]:
         return {service.service for service in self._services(name) if service.state is state}
 
     def services_not_up(self) -> list[tuple[str, Announcement]]:
-        """Return the instances on members of the run that were not up at the latest poll."""
-        return [
-            (name, service)
-            for name in self._expected
-            for service in self._services(name)
-            if service.state is not ServiceState.UP
-        ]
+        """Return the services on members of the run with an instance that was not up at the latest poll."""
+        return [(name, service) for name in self._expected for service in self._services(name) if not service.is_all_up]
 
     def _unready_in_list(self, name: str) -> Unready | None:
         """Return what the member list shows to be wrong with a member, if anything."""
@@ -239,31 +247,34 @@ class Readiness:
         if member.shown_status != "alive":
             return Unready(name, Obstacle.NOT_ALIVE, status=member.shown_status)
         announced = {service.service: service for service in self._services(name)}
-        up = self._services_in(ServiceState.UP, name)
+        up = {
+            key for key, one in announced.items() if len(one.instances_in(ServiceState.UP)) >= self._needed(name, one)
+        }
         not_up = tuple((service, announced.get(service)) for service in sorted(self._expected[name] - up))
         return Unready(name, Obstacle.SERVICES_NOT_UP, not_up=not_up) if not_up else None
 
     def _unready_by_ping(self, client: Client, names: list[str], with_services: bool) -> list[Unready]:
         """Return the members that do not themselves confirm that they are running, with their services up."""
-        groups: dict[tuple[str, ...], list[str]] = {}  # members with the same services share a ping
+        groups: dict[tuple[tuple[str, str], ...], list[str]] = {}  # members with the same services share a ping
         for name in names:
-            services = sorted(self._expected[name]) if with_services else []
+            expected = (said for said in self._services(name) if with_services and said.service in self._expected[name])
+            services = sorted((said.service, self._up_expression(name, said)) for said in expected)
             for start in range(0, len(services) or 1, PING_SERVICES_MAX):
                 groups.setdefault(tuple(services[start : start + PING_SERVICES_MAX]), []).append(name)
         unready: dict[str, Unready] = {}
         for group, members in groups.items():
-            for name in _ping(client, [name for name in members if name not in unready], group):
-                unready[name] = Unready(name, Obstacle.NO_ACK, pinged=group)
+            for name in _ping(client, [name for name in members if name not in unready], dict(group)):
+                unready[name] = Unready(name, Obstacle.NO_ACK, pinged=tuple(dict(group)))
         return list(unready.values())
 
 
-def _ping(client: Client, names: list[str], services: tuple[str, ...]) -> list[str]:
-    """Return those of `names` that do not acknowledge a ping for members whose `services` are up."""
+def _ping(client: Client, names: list[str], services: dict[str, str]) -> list[str]:
+    """Return those of `names` that do not acknowledge a ping for members whose `services` match these expressions."""
     silent = dict.fromkeys(names)
     if silent:
         # Names that do not fit are left out. The acknowledgements of other members do no harm.
         names_fit = sum(len(to_bytes(name)) + 3 for name in names) <= PING_NAMES_BYTES_MAX
-        tags = {SERVICE_PREFIX + service: UP_EXPRESSION for service in services}
+        tags = {SERVICE_PREFIX + service: expression for service, expression in services.items()}
         for answer in client.query(PING_QUERY, nodes=names if names_fit else None, tags=tags):
             silent.pop(answer.node, None)
             if not silent:

@@ -58,7 +58,8 @@ def _services_not_up(readiness: Readiness) -> tuple[dict[str, list[str]], dict[s
     ignored: dict[str, list[str]] = {}
     for name, service in readiness.services_not_up():
         counts = service.state is ServiceState.DOWN and service.service in readiness.at_stake
-        (down if counts else ignored).setdefault(service.service, []).append(name)
+        for one in service.instances_in(ServiceState.DOWN) if service.state is ServiceState.UP else [service]:
+            (down if counts else ignored).setdefault(one.id, []).append(name)
     return down, ignored
 
 

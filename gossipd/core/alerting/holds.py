@@ -26,6 +26,7 @@ class Affected:
     aspect: str
     service: str
     troubles: dict[str, Trouble]
+    place: str = ""
 
 
 def silenced(survey: Survey, kind: Affected) -> Iterable[str]:
@@ -96,7 +97,7 @@ def unsteady(survey: Survey, seen: Sighting) -> bool:
     """The trouble has only just stopped, or it or the members that have recovered keep failing."""
     if not seen.episodes.is_over(survey.now):
         return True
-    name, _, service = seen.topic
+    name, _, service, _ = seen.topic
     names = survey.serving(service) if seen.topic.is_outage else {name} - survey.view.departed
     return bool(names) and all(map(survey.is_flapping, names))
 
@@ -126,7 +127,7 @@ def is_outage_silenced(survey: Survey, outage: Affected) -> bool:
 
 def is_excused(survey: Survey, seen: Sighting) -> bool:
     """Return True for a brief trouble that was due to planned work, or to members that are known to come and go."""
-    name, aspect, service = seen.topic
+    name, aspect, service, _ = seen.topic
     has_stopped = aspect == INSTANCE and survey.view.is_taken_out(name, service)
     return seen.shown.is_held or seen.shown.is_planned or has_stopped or all(map(survey.is_flapping, seen.members))
 

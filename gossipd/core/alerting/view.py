@@ -8,10 +8,10 @@ from math import inf
 
 from gossipd.core.node import Node
 from gossipd.core.serf.members.departures import Departure
-from gossipd.core.serf.tags import decode_services, decode_tags
+from gossipd.core.serf.tags import decode_services, decode_tags, has_full_drain
 from gossipd.core.swim.table import Member
 from gossipd.model.services.catalog import Catalog
-from gossipd.model.services.tags import DRAIN_ALL, YES, ServiceState, has_drain
+from gossipd.model.services.tags import has_drain
 
 STARTUP_S = 180.0  # After its member has joined, an instance has this long to come up for the first time.
 FIRST_CHECK_S = 4.0  # Until then, a member that has joined may still show the state from before its stop.
@@ -64,7 +64,7 @@ class View:
         if member and member.status != "alive":
             self.departed.add(name)
         member = member or self.member(name)
-        if member and DRAIN_ALL.encode() in member.meta and decode_tags(member.meta).get(DRAIN_ALL) == YES:
+        if member and has_full_drain(member.meta):
             self.drained.add(name)
 
     def _follow_start(self, name: str, member: Member | None, now: float) -> None:
@@ -82,7 +82,7 @@ class View:
         self._joined_at[name] = member.since
         is_unchecked = member.since != joined_at or now < member.since + FIRST_CHECK_S
         for said in decode_services(member.meta):
-            if said.state is not ServiceState.UP and (is_unchecked or said.service not in came_up):
+            if not said.is_all_up and (is_unchecked or said.service not in came_up):
                 self._starting.setdefault(said.service, {})[name] = member.since
 
     def member(self, name: str) -> Member | None:

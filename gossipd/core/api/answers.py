@@ -13,9 +13,19 @@ from itertools import chain
 from gossipd import __version__
 from gossipd.core.addresses import format_address
 from gossipd.core.api.directory import Directory
-from gossipd.core.api.documents import InstanceEntry, Labels, NodeCheck, NodeEntry, Parts, as_unicode, encode
+from gossipd.core.api.documents import (
+    MISSING_LABELS,
+    InstanceEntry,
+    Labels,
+    NodeCheck,
+    NodeEntry,
+    Parts,
+    as_unicode,
+    encode,
+)
 from gossipd.core.api.requests import ANY_STATE, Route, Selection
 from gossipd.core.swim.table import Member
+from gossipd.model.services.catalog import without_duplicates
 
 CHUNK_BYTES = 64 << 10
 """A body is put together in pieces of about this size, while it is sent."""
@@ -56,9 +66,9 @@ def answer(directory: Directory, selection: Selection, own: Member) -> Iterable[
     """Return the parts of the answer, lazily. The directory must not be updated until all have been read."""
     match selection.route:
         case Route.HEALTH:
-            return _array(one.health_document if one else () for one in _instances(directory, selection))
+            return _array(one.health_document if one else () for one in _distinct_instances(directory, selection))
         case Route.SERVICE:
-            return _array(one.catalog_document if one else () for one in _instances(directory, selection))
+            return _array(one.catalog_document if one else () for one in _distinct_instances(directory, selection))
         case Route.CHECKS:
             return _array(_checks(_instances(directory, selection), ANY_STATE))
         case Route.STATE:
@@ -104,13 +114,26 @@ def _has_meta(node: NodeEntry, selection: Selection) -> bool:
 def _instances(directory: Directory, selection: Selection) -> Iterator[InstanceEntry | None]:
     """Yield the instances of the selected service, with None in place of those that do not match."""
     instances = directory.by_service.get(selection.name, {})
-    for name in sorted(instances):
-        one = instances[name]
+    for key in sorted(instances):
+        one = instances[key]
         matches = _has_meta(one.node, selection) and all(map(one.has_tag, selection.tags))
         if matches and selection.passing:
             yield one.as_passing() if one.used else None
         else:
             yield one if matches else None
+
+
+def _distinct_instances(directory: Directory, selection: Selection) -> Iterable[InstanceEntry | None]:
+    """Do the same as `_instances`, but return an instance only once if several members announce it."""
+
+    def describe(one: InstanceEntry) -> tuple[tuple[str, int], bool, tuple[bool, ...]]:
+        rank = not one.used, one.labels is MISSING_LABELS, one.is_member_gone
+        return (one.host or one.node.host, one.port), bool(one.host), rank
+
+    instances = _instances(directory, selection)
+    if any(one.host for one in directory.by_service.get(selection.name, {}).values()):
+        return without_duplicates([*filter(None, instances)], describe)
+    return instances
 
 
 def _checks(instances: Iterable[InstanceEntry | None], state: str) -> Iterator[Parts]:

@@ -2,35 +2,45 @@
 
 Names that differ only in case or in a trailing dot are one name in DNS. Failed members have it only if no other member
 does. A member that shares its name or has none also gets a name that is made from its address.
+
+An instance in a list has the name PORT.ADDRESS.addr, because HAProxy uses only some of the servers that share a target.
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
 
 from gossipd.base.text import to_bytes
-from gossipd.core.addresses import plain_ip
+from gossipd.core.addresses import pack_ip, plain_ip
 from gossipd.core.dns.messages import AAAA, A, Name, RecordBody, is_too_long
 from gossipd.core.dns.ttl import ANSWER_TTL_S
 from gossipd.core.swim.table import Member
 from gossipd.model.panic_threshold import GONE
+from gossipd.model.services.tags import Announcement
 
 _ADDRESS = b"addr"
 _HOST_NAME = re.compile(r"[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII)
-_ADDRESS_NAME = re.compile(r"([0-9a-f]{8}|[0-9a-f]{32})\.addr", re.IGNORECASE)
+_ADDRESS_NAME = re.compile(r"(\d+\.)?([0-9a-f]{8}|[0-9a-f]{32})\.addr", re.IGNORECASE)
 
 
 class Host(NamedTuple):
-    """A member that may be running."""
+    """A member that may be running, or one of its instances."""
 
     rank: bytes  # A sort key that survives changes and restarts, but differs between nodes (rendezvous hashing).
     name: str
     labels: Name  # The labels before node.DOMAIN, or () if the name cannot be a host name there.
     address: RecordBody
     is_gone: bool
+    port: int = 0  # Only a listed instance has one.
+
+    def for_instance(self, one: Announcement) -> Host:
+        """Return the host for a listed instance, whose rank follows that of its member."""
+        address = _address_record(pack_ip(one.host)) if one.host else self.address
+        return Host(self.rank + one.suffix.encode(), self.name, (), address, self.is_gone, one.port)
 
     @property
     def address_labels(self) -> Name:
@@ -46,22 +56,29 @@ class Hosts:
         self._own_name = own_name
         self._by_labels: dict[Name, dict[str, None]] = {}  # The names of the members under each DNS name.
         self._names_below: Counter[Name] = Counter()
+        self._listed: dict[str, Sequence[Announcement]] = {}  # The services of the members that have a list.
+        self._instance_names: Counter[bytes] = Counter()  # Their names and the suffixes of those, with dots.
 
     def addresses(self, labels: Name) -> list[RecordBody] | None:
         """Return the records of a name, [] if it is only the suffix of other names, or None if it does not exist."""
+        is_known = labels[-1:] == (_ADDRESS,) and b".".join(labels) in self._instance_names
+        if is_known and len(labels) == 3:
+            return [_address_record(bytes.fromhex(labels[1].decode()))]
         if labels not in self._by_labels:
-            return [] if labels in self._names_below else None
+            return [] if is_known or labels in self._names_below else None
         hosts = [self.by_member[name] for name in self._by_labels[labels]]
         owners = [host for host in hosts if not host.is_gone] or hosts
         return list({host.address.data: host.address for host in owners}.values())
 
-    def add(self, member: Member) -> None:
+    def add(self, member: Member, services: Sequence[Announcement]) -> None:
         """Add a member that is not among the hosts."""
-        ip = plain_ip(member.addr)
         rank = blake2b(to_bytes(f"{self._own_name} {member.name}"), digest_size=8).digest()
-        address = RecordBody(A if len(ip) == 4 else AAAA, ip, ttl=ANSWER_TTL_S)
+        address = _address_record(plain_ip(member.addr))
         host = Host(rank, member.name, self._labels_of(member), address, member.status in GONE)
         self.by_member[host.name] = host
+        if any(said.listed for said in services):
+            self._listed[host.name] = services
+            self._instance_names.update(_instance_names(host, services))
         for one in self._named_by_address_with(host):
             self._link(one.address_labels, one)
         if host.labels:
@@ -69,6 +86,10 @@ class Hosts:
 
     def discard(self, name: str) -> None:
         if host := self.by_member.pop(name, None):
+            for dotted in _instance_names(host, self._listed.pop(name, ())):
+                self._instance_names[dotted] -= 1
+                if not self._instance_names[dotted]:
+                    del self._instance_names[dotted]
             if host.labels:
                 self._unlink(host.labels, host)
             for one in self._named_by_address_with(host):
@@ -102,6 +123,17 @@ class Hosts:
             return ()
         labels = split_labels(name)
         return () if is_too_long((*labels, *self.zone)) else labels
+
+
+def _address_record(ip: bytes) -> RecordBody:
+    return RecordBody(A if len(ip) == 4 else AAAA, ip, ttl=ANSWER_TTL_S)
+
+
+def _instance_names(host: Host, services: Sequence[Announcement]) -> Iterator[bytes]:
+    for said in services:
+        for one in said.listed:
+            parent = b"%b.%b" % ((pack_ip(one.host) if one.host else host.address.data).hex().encode(), _ADDRESS)
+            yield from (b"%d.%b" % (one.port, parent), parent, _ADDRESS)
 
 
 def split_labels(host_name: str) -> Name:

@@ -19,20 +19,21 @@ class Recurrence:
     def __init__(self, long_s: float) -> None:
         """A failure of `long_s` is too long for a deploy."""
         self._long_s = long_s
-        self._episodes: dict[str, dict[str, Episodes]] = {}  # By member and service.
+        self._episodes: dict[str, dict[str, Episodes]] = {}  # By member and ID.
 
     def note_change(self, name: str, member: Member | None, now: float) -> None:
         earlier = self._episodes.pop(name, {})
         current = {}
-        for said in decode_services(member.meta) if member and member.status == "alive" else ():
-            episodes = earlier.get(said.service)
+        services = decode_services(member.meta) if member and member.status == "alive" else ()
+        for said in (one for service in services for one in service.instances):
+            episodes = earlier.get(said.id)
             if episodes and episodes.is_forgotten(now):
                 episodes = None
             if said.state is ServiceState.DOWN and said.reason != STARTING:
-                current[said.service] = episodes or Episodes(now, now)
-                current[said.service].resume(now)
+                current[said.id] = episodes or Episodes(now, now)
+                current[said.id].resume(now)
             elif said.state is ServiceState.UP and episodes:
-                current[said.service] = episodes
+                current[said.id] = episodes
                 if episodes.ended is None:
                     episodes.was_reported |= episodes.is_lasting or now >= episodes.began + self._long_s
                     episodes.end(now)
@@ -52,9 +53,10 @@ class Recurrence:
         return [_trouble(service, by_service[service]) for service in sorted(by_service)[:TROUBLES_MAX]]
 
 
-def _trouble(service: str, began: dict[str, float]) -> Trouble:
+def _trouble(instance_id: str, began: dict[str, float]) -> Trouble:
     names = tuple(sorted(began))
-    reason = f"{service} keeps failing, but is up at the moment"
+    service = instance_id.partition("@")[0]
+    reason = f"{instance_id} keeps failing, but is up at the moment"
     advice = advise(f"on {shell_word(names[0])}, run:", command("journalctl -e"))
     since = min(began.values())
     return Trouble(TroubleCause.RECURRING, names, since, reason, advice, advice_member=names[0], services=(service,))

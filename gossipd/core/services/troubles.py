@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from itertools import chain
 from typing import NamedTuple
 
@@ -53,15 +53,13 @@ def service_troubles(
 ) -> list[Trouble]:
     """Return a trouble for each service and reason, the most important first.
 
-    `explanations` are those of this machine, by service, and `since` returns when the first of some instances entered
+    `explanations` are those of this machine, by ID, and `since` returns when the first of some instances entered
     its state. Unless this node `sees_cluster`, it cannot know that no instance is up, and reports no outage.
     """
     groups = [
         group
         for name, instances in catalog.troubled(own_name).items()
-        for group in _groups(
-            instances, own_name if name in explanations else None, sees_cluster and not catalog.up(name)
-        )
+        for group in _groups(instances, own_name, explanations, sees_cluster and not catalog.up(name))
     ]
     groups.sort(key=lambda group: _BY_IMPORTANCE.index(group.cause))
     shown = groups if len(groups) <= TROUBLES_MAX else groups[: TROUBLES_MAX - len(_BY_IMPORTANCE)]
@@ -72,8 +70,10 @@ def service_troubles(
     return troubles
 
 
-def _groups(instances: list[SimilarInstances[Member]], separate_name: str | None, is_outage: bool) -> Iterator[_Group]:
-    """Yield the groups of one service that are worth a trouble. `separate_name` is not grouped if it is down.
+def _groups(
+    instances: list[SimilarInstances[Member]], own_name: str, explained: Container[str], is_outage: bool
+) -> Iterator[_Group]:
+    """Yield the groups of one service that are worth a trouble. This node's `explained` instances stay apart.
 
     A failed member is a trouble already. Its instance is mentioned only if nothing else would show the outage.
     """
@@ -81,13 +81,14 @@ def _groups(instances: list[SimilarInstances[Member]], separate_name: str | None
     causes = {ServiceState.DOWN: TroubleCause.SERVICE, ServiceState.DRAINED: TroubleCause.DRAINED}
     if is_outage and ServiceState.UP not in states:
         causes[min(states, key=_STATES_OF_OUTAGES.index)] = TroubleCause.OUTAGE
-    groups: dict[tuple[ServiceState, str, bool, bool], _Group] = {}
+    groups: dict[tuple[str, ServiceState, str, bool, bool], _Group] = {}
     for instance in instances:
         is_drained_and_gone = instance.state is ServiceState.DRAINED and instance.member.status == "failed"
         cause = causes.get(instance.state)
         if cause is TroubleCause.OUTAGE or (cause and not is_drained_and_gone):
-            is_separate = instance.state is ServiceState.DOWN and instance.member.name == separate_name
-            key = instance.state, instance.reason, is_separate, has_left(instance)
+            is_explained = instance.member.name == own_name and instance.id in explained
+            is_separate = is_explained and instance.state is ServiceState.DOWN
+            key = instance.id, instance.state, instance.reason, is_separate, has_left(instance)
             groups.setdefault(key, _Group(cause, [])).instances.append(instance)
     yield from groups.values()
 
@@ -112,6 +113,7 @@ def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanatio
         plural_reason=reason.for_several,
         advice_member="" if is_here or first.member.status == "failed" else first.member.name,
         services=(first.service,),
+        place=first.suffix,
         is_planned=_is_planned(*group),
         public_reason="" if public == reason else public.singular,
     )
@@ -150,13 +152,13 @@ def _describe(
     if instance.member.status == "failed":
         reason = Reason(f"{service} is down: its member has failed", f"{service} is down: these members have failed")
         return reason, advise("run:", command(f"gossipctl services {service}"))
-    if is_here and service in explanations:
-        text, advice = explanations[service]
+    if is_here and instance.id in explanations:
+        text, advice = explanations[instance.id]
     else:
         text = describe_reason(instance.reason)
         line = f"gossipctl services {service}; gossipctl tags list" if is_here else "gossipctl status"
         advice = advise(run_there, command(line))
-    return Reason(f"{service} is down: {text}" if text else f"{service} is down"), advice
+    return Reason(f"{instance.id} is down: {text}" if text else f"{instance.id} is down"), advice
 
 
 def _summary(cause: TroubleCause, instances: list[SimilarInstances[Member]], since: float) -> Trouble:

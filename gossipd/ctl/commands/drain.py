@@ -76,7 +76,7 @@ def _drain(arguments: Arguments, names: list[str]) -> int:
     """Drain the named services or the whole machine, wait for clients to follow, and return the exit status."""
     wait_s = arguments.seconds("wait", DRAIN_WAIT_S, minimum=0.0)
     result = _run_operation(arguments, names, wait_s)
-    drained = ", ".join(instance.name for instance in result.instances)
+    drained = ", ".join(dict.fromkeys(instance.name for instance in result.instances))
     waited = f"; clients have had {wait_s:g} s to follow" if wait_s and not result.doubt else ""
     _show(result, [f"drained on {result.node}: {drained}{waited}"], arguments)
     if result.doubt:
@@ -94,7 +94,7 @@ def _undrain(arguments: Arguments, names: list[str]) -> int:
     wait_s = arguments.seconds("wait", UNDRAIN_WAIT_S, minimum=0.0)
     result = _run_operation(arguments, names, wait_s)
     lines = [f"removed the drain of {name}, which is not a service of this node" for name in result.obsolete]
-    lines += [f"{one.name} is {describe_state(one.state, one.reason)} on {result.node}" for one in result.instances]
+    lines += [f"{one.id} is {describe_state(one.state, one.reason)} on {result.node}" for one in result.instances]
     _show(result, lines or ["undrained; this node has no services"], arguments)
     if late := result.not_up:
         warn(f"undrained, but not up after {wait_s:g} s: {', '.join(late)}; for advice, run:", "gossipctl status")

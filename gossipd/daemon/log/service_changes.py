@@ -9,7 +9,7 @@ from typing import NamedTuple
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_UPDATE
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.table import Member
-from gossipd.model.services.tags import ServiceState
+from gossipd.model.services.tags import Announcement, ServiceState
 from gossipd.model.stops import StopKind
 
 FIELD_BYTES_MAX = 48 << 10
@@ -20,7 +20,7 @@ REMOVED = "removed"  # The member no longer announces the service.
 
 
 class _Change(NamedTuple):
-    service: str
+    id: str
     state: str
     reason: str = ""
 
@@ -36,8 +36,10 @@ def services_field(kind: str, members: Iterable[Member]) -> str:
             names_by_change.setdefault(change, []).append(member.name)
     entries = []
     room = FIELD_BYTES_MAX - len("[]")
-    for (service, state, reason), names in sorted(names_by_change.items()):
-        entry = json.dumps({"name": service, "state": state, "reason": reason or None, "members": names})
+    for (id, state, reason), names in sorted(names_by_change.items()):
+        service, is_listed, _ = id.partition("@")
+        instance = {"name": service, "id": id} if is_listed else {"name": service}
+        entry = json.dumps({**instance, "state": state, "reason": reason or None, "members": names})
         if len(entry) <= room:
             entries.append(entry)
             room -= len(entry) + len(",")
@@ -46,25 +48,33 @@ def services_field(kind: str, members: Iterable[Member]) -> str:
 
 def _changes(kind: str, member: Member) -> list[_Change]:
     """Return the new state of each of the member's services that the event affects."""
-    current = _announced(member.meta)
-    previous = _announced(member.shown[2]) if member.shown else current
-    changed = [change for name, change in current.items() if change != previous.get(name)]
-    removed = [_Change(name, REMOVED) for name in previous if name not in current]
+    after = decode_services(member.meta)
+    before = decode_services(member.shown[2]) if member.shown else after
+    listed = {said.service for said in (*before, *after) if said.listed}
+    current = _announced(after, listed)
+    previous = _announced(before, listed)
+    changed = [one for key, one in current.items() if key not in previous or one[1:] != previous[key][1:]]
+    removed = [_Change(one.id, REMOVED) for key, one in previous.items() if key not in current]
     if kind == MEMBER_UPDATE:
         return changed + removed
     if kind == MEMBER_JOIN:
         return [*current.values(), *removed]
     if kind == MEMBER_LEAVE:
         reason = StopKind.DAEMON if member.stop == StopKind.DAEMON else ""
-        return [_Change(name, LEFT, reason) for name in current] + removed
+        return [_Change(one.id, LEFT, reason) for one in current.values()] + removed
     if kind == MEMBER_FAILED:  # A drained instance stays drained, as it does in the catalog.
-        lost = [_Change(one.service, ServiceState.FAILED) for one in current.values() if not _is_drain(one)]
+        lost = [_Change(one.id, ServiceState.FAILED) for one in current.values() if not _is_drain(one)]
         return [*lost, *filter(_is_drain, changed), *removed]
     return []
 
 
-def _announced(meta: bytes) -> dict[str, _Change]:
-    return {service: _Change(service, state, reason) for service, _, state, reason in decode_services(meta)}
+def _announced(services: Iterable[Announcement], listed: set[str]) -> dict[tuple[str, str], _Change]:
+    """Return the instances. Those of `listed` services are told apart by their places, because their IDs may change."""
+    return {
+        (one.service, one.place if one.service in listed else ""): _Change(one.id, one.state, one.reason)
+        for said in services
+        for one in said.instances
+    }
 
 
 def _is_drain(change: _Change) -> bool:

@@ -45,13 +45,16 @@ class PortTests:
             for result in results:
                 member = self._engine.node.member(result.name)
                 for service in services_of(member) if member and member.name in names else ():
-                    tasks.start(add, result, service)
+                    for instance in service.instances:
+                        tasks.start(add, result, instance)
         for tests in added.values():
             tests.sort(key=lambda test: test.test)
         return [replace(result, tests=(*result.tests, *added[result.name])) for result in results]
 
     async def _test_port(self, host: str, service: Announcement) -> PathTest:
-        test = f"service {service.service}"
+        test = f"service {service.id}"
+        if service.host not in ("", host):  # A member must not make others connect to an address of its choice.
+            return PathTest(test, None, "it is at another address")
         if service.state is not ServiceState.UP:
             return PathTest(test, None, f"it is {service.state}")
         if self._connections >= CONNECTIONS_MAX:

@@ -46,7 +46,7 @@ class CheckSupervisor:
             self._tasks.start_loop(self._run)
 
     def explanations(self) -> Mapping[str, Explanation]:
-        """Return what the checks have found about each service that is down, by name."""
+        """Return what the checks have found about each instance that is down, by ID."""
         return self._checker.explanations() if self._checker else {}
 
     async def _run(self) -> None:

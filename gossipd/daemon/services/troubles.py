@@ -34,7 +34,7 @@ class ServiceTroubles:
         self._explanations = explanations
         self._inputs: object = None  # What `_troubles` was computed from.
         self._troubles: list[Trouble] = []
-        self._since: dict[tuple[str, ServiceState], dict[str, float]] = {}  # By service and state, then by member.
+        self._since: dict[tuple[str, ServiceState], dict[str, float]] = {}  # By ID and state, then by member.
         self._event_times: dict[str, float] = {}  # By member, for the events since the troubles were last read.
         self._outage_since: dict[str, float] = {}  # By service, for those of which no instance is up.
         self._recurrence = Recurrence(AFTER_S)
@@ -87,10 +87,10 @@ class ServiceTroubles:
         events = self._event_times
         earlier = self._since
         self._since = {}
-        for service, instances in catalog.troubled(self._engine.node.name).items():
+        for instances in catalog.troubled(self._engine.node.name).values():
             for similar in instances:
-                known = earlier.get((service, similar.state), {})
-                times = self._since.setdefault((service, similar.state), {})
+                known = earlier.get((similar.id, similar.state), {})
+                times = self._since.setdefault((similar.id, similar.state), {})
                 times |= {name: known[name] if name in known else events.get(name, now) for name in similar.names}
         latest_event = max(self._event_times.values(), default=now)
         self._outage_since = {
@@ -105,5 +105,5 @@ class ServiceTroubles:
             return min(member.since for member in similar.members)
         if similar.state is not ServiceState.DRAINED and similar.service in self._outage_since:
             return self._outage_since[similar.service]
-        times = self._since[similar.service, similar.state]
+        times = self._since[similar.id, similar.state]
         return min(map(times.__getitem__, similar.names))

@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 import os
+from bisect import bisect_left
+from collections.abc import Mapping
+from dataclasses import replace
 
 from gossipd.config.keyring import read_keyring
 from gossipd.config.schema import Config
 from gossipd.core.serf.tags import require_room
+from gossipd.core.wire.codec import META_MAX
 from gossipd.daemon.access import Permissions, UnknownAccountError, read_permissions
 from gossipd.errors import CommandError, ConfigError
+from gossipd.model.services.tags import announced_instances
+from gossipd.model.troubles import first_few
+
+NAMED_MAX = 20  # A message names so many of the instances that do not fit.
 
 
 def validate(config: Config) -> None:
@@ -17,16 +25,30 @@ def validate(config: Config) -> None:
     try:
         require_room(serf.tags, config.managed_tags(), serf.protocol)
     except CommandError as error:
-        raise ConfigError(f"{_tags_location(config)}: {error.full}") from None
+        where = config.node.tags_file or config.where("node", "tags")
+        raise ConfigError(f"{services_without_room(config, serf.tags) or where}: {error.full}") from None
     if config.encryption.keyring_file:
         read_keyring(config.encryption.keyring_file)
 
 
-def _tags_location(config: Config) -> str:
-    """Return the prefix for a message about the size of the tags."""
-    if config.services and not config.serf_config().tags:
-        return f"{len(config.services)} services do not fit into this node's tags"
-    return config.node.tags_file or config.where("node", "tags")
+def services_without_room(config: Config, tags: Mapping[str, str]) -> str:
+    """Return a clause that names the last instances, which do not fit beside `tags`, or "" if they are not at fault."""
+
+    def lacks_room(count: int) -> bool:
+        first = replace(config, services=config.services[:count])
+        try:
+            require_room(tags, first.managed_tags(), config.serf_config().protocol)
+        except CommandError:
+            return True
+        return False
+
+    total = len(config.services)
+    fitting = bisect_left(range(min(total, META_MAX) + 1), True, key=lacks_room) - 1
+    if not 0 <= fitting < total:
+        return ""
+    ids = {(one.service, one.place): one.id for one in announced_instances(config.managed_tags())}
+    rest = first_few([ids[service.key] for service in config.services[fitting:]], NAMED_MAX)
+    return f"this node's tags have room for {fitting} of {total} services, and none for {rest}"
 
 
 def resolve_permissions(config: Config) -> Permissions:

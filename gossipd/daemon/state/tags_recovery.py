@@ -17,13 +17,13 @@ from gossipd.model.advice import advise, command
 from gossipd.model.services.tags import (
     DRAIN_ALL,
     LABELS_TAG,
-    SERVICE_PREFIX,
     YES,
     ServiceState,
+    announced_instances,
     announcements,
     has_drain,
     is_from_settings,
-    service_value,
+    service_tags,
 )
 from gossipd.model.troubles import TroubleCause
 
@@ -68,9 +68,7 @@ def recover_tags(
         tags = dict(copy)
         tags.pop(LABELS_TAG, None)  # The labels may have left the settings, and could then never be fetched.
         # A drain changes the published value of a service's tag, which must not outlast the drain.
-        for service, port, state, _ in announcements(copy):
-            if state is ServiceState.DRAINED and has_drain(copy, service):
-                tags[SERVICE_PREFIX + service] = service_value(port, "")
+        tags |= service_tags(one.with_reason("") for one in announced_instances(copy) if has_drain(copy, one.service))
         outcome = "the tags were restored from the snapshot"
     else:
         tags = dict(configured)

@@ -301,7 +301,7 @@ class Fleet:
         for machine in self._up(name):
             self._set_tag(machine, "drain", "no" if machine.is_drained else "yes")
             if machine.is_drained:
-                self._processes[name].begin_drain(machine.service)
+                self._processes[name].begin_drain()
             else:
                 self._announce_health(machine)
 
@@ -316,6 +316,16 @@ class Fleet:
             machine.service_failures += machine.is_healthy
             machine.is_healthy = not machine.is_healthy
             machine.changed_at = self._world.now
+            self._announce_health(machine)
+
+    def second(self, name: str, kind: str = "") -> None:
+        """Reload a machine with a second instance that is "steady" or fails "together" with the first, or without."""
+        for machine in self._up(name):
+            machine.second = kind
+            machine.changed_at = self._world.now
+            reload = self._processes[name].node.serf.local_node.replace_managed_tags
+            managed = service_tag(machine) | dict(self._handler_tags)
+            self._world.run_in_core(self._world.hosts[name], partial(reload, managed))
             self._announce_health(machine)
 
     def _announce_health(self, machine: Machine) -> None:

@@ -18,7 +18,8 @@ class Machine:
     created_at: float
     seeds: list[str]
     tags: dict[str, str] = field(default_factory=dict)
-    is_healthy: bool = True
+    is_healthy: bool = True  # The state of its instance on port 80.
+    second: str = ""  # An instance on port 81 is "steady", or fails "together" with the first.
     service_failures: int = 0
     changed_at: float = -inf  # When its tags or its service last changed.
     status: str = "alive"  # Or "failed" or "left".
@@ -57,7 +58,13 @@ class Machine:
 
     @property
     def serves(self) -> bool:
-        return self.is_up and self.is_healthy and not self.is_drained
+        return self.is_up and bool(self.working_ports) and not self.is_drained
+
+    @property
+    def working_ports(self) -> set[int]:
+        if self.is_healthy:
+            return {80, 81} if self.second else {80}
+        return {81} if self.second == "steady" else set()
 
 
 @dataclass(eq=False)

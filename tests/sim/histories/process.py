@@ -13,7 +13,7 @@ from gossipd.core.api.directory import Directory
 from gossipd.core.api.doubts import Doubts
 from gossipd.core.api.label_store import LabelStore
 from gossipd.core.api.requests import Route, Selection
-from gossipd.core.dns.messages import A
+from gossipd.core.dns.messages import SRV_FIELDS, A
 from gossipd.core.dns.zones import Code
 from gossipd.core.serf.members.rejoin import AddressSource
 from gossipd.core.services.announcer import Announcer
@@ -25,6 +25,7 @@ from gossipd.daemon.services.catalog import CurrentCatalog, services_of
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.daemon.state.snapshot import CLOCKS_S
 from gossipd.model.services.catalog import Catalog
+from gossipd.model.services.tags import announced_instances
 from gossipd.model.troubles import traits_of
 from tests.sim.histories.model import Machine
 from tests.sim.host import Host
@@ -35,6 +36,13 @@ from tests.sim.world import RUNNING, World
 def _live(catalog: Catalog, service: str) -> tuple:
     instances = (one for one in catalog.instances(service) if one.member.status == "alive")
     return set(catalog.up(service)), [(one.member, one.port, one.state, one.used) for one in instances]
+
+
+def _ports_by_host(addresses) -> dict[str, set[int]]:
+    ports = {}
+    for host, port in addresses:
+        ports.setdefault(host, set()).add(int(port))
+    return ports
 
 
 class Process:
@@ -91,10 +99,11 @@ class Process:
         ):
             self.save()
 
-    def begin_drain(self, service: str) -> None:
+    def begin_drain(self) -> None:
         """Discard the service's health and repeat the broadcast, as the daemon does when it sees a drain."""
         self._announcer.replace(self.node.serf.local_node.managed_tags)
-        self._announcer.reset(service, self.clock())
+        for one in announced_instances(self.node.serf.local_node.managed_tags):
+            self._announcer.reset(one.id, self.clock())
         self._announce()
 
     def _announce(self) -> None:
@@ -118,14 +127,21 @@ class Process:
                 keep_listed(text, selected, everyone)
             chosen, failures = choose_members(service, selected, everyone, text, failures, self.clock())
             used = used_instances(service, selected, chosen)
-            self.files[service] = " ".join(member.host for member in chosen if member.name in used), failures
+            addresses = (one.address for member in chosen for one in used.get(member.name, ()))
+            self.files[service] = " ".join(addresses), failures
 
-    def in_file(self, service: str) -> list[str]:
-        return self.files[service][0].split()
+    def in_file(self, service: str) -> dict[str, set[int]]:
+        return _ports_by_host(address.split(":") for address in self.files[service][0].split())
 
-    def in_dns(self, service: str) -> list[str]:
+    def in_dns(self, service: str) -> dict[str, set[int]]:
         entry = self._zones.get().find((service.encode(), b"service", b"test"))
-        return [unpack_ip(record.data) for record in entry.records.get(A, ())]
+        located = _ports_by_host(
+            (unpack_ip(address.data), SRV_FIELDS.unpack(record.data)[2])
+            for record in entry.locations
+            for address in entry.target_addresses[record.target]
+        )
+        assert located.keys() == {unpack_ip(record.data) for record in entry.records.get(A, ())}
+        return located
 
     def is_worth_comparing(self) -> bool:
         """Return True after each change of the members or of a doubt, and otherwise every few seconds."""
@@ -139,10 +155,11 @@ class Process:
             self._directory.update(2)
         self._doubts.review(zones, self._zones.is_incomplete, self.clock())
         entry = zones.find((service.encode(), b"service", b"test"))
-        used = {one.node.host for one in self._directory.by_service.get(service, {}).values() if one.used}
+        entries = self._directory.by_service.get(service, {}).values()
+        used = _ports_by_host((one.node.host, one.port) for one in entries if one.used)
         if self._doubts.about(Selection(Route.HEALTH, service), is_empty=not used):
             return entry.code is Code.SERVFAIL
-        return entry.code is not Code.SERVFAIL and used == {unpack_ip(one.data) for one in entry.records.get(A, ())}
+        return entry.code is not Code.SERVFAIL and used == self.in_dns(service)
 
     def outdated_services(self) -> list[str]:
         """Return the services whose live instances differ between the catalog and one that is built anew."""

@@ -37,7 +37,12 @@ class Broken(Exception):
 
 
 def service_tag(machine: Machine) -> dict[str, str]:
-    return {f"service:{machine.service}": "80" if machine.is_healthy else "80:down:refused"}
+    up, down = {
+        "": ("80", "80:down:refused"),
+        "steady": ("80:::80,81", "81:::80/refused,81"),
+        "together": ("80:::80,81", "80:down:refused:80/refused,81/refused"),
+    }[machine.second]
+    return {f"service:{machine.service}": up if machine.is_healthy else down}
 
 
 class Promises:
@@ -138,7 +143,8 @@ class Promises:
     def _check_alive(self, observer: Machine, machine: Machine) -> None:
         member = self._processes[observer.name].node.member(machine.name)
         seen = member and (str(member.status), member.address[0], dict(decode_tags(member.meta)))
-        service = {f"service:{machine.service}": "80:drained"} if machine.is_drained else service_tag(machine)
+        drained = "80:drained::80,81" if machine.second else "80:drained"
+        service = {f"service:{machine.service}": drained} if machine.is_drained else service_tag(machine)
         wanted = "alive", machine.ip, machine.tags | service
         self._expect("1 members", seen == wanted, f"{observer.name} lists {machine.name} as {seen}, not {wanted}")
 
@@ -299,12 +305,13 @@ class Promises:
                     key = observer.name, machine.service
                     if key not in views:
                         views[key] = read(self._processes[observer.name], machine.service)
-                    is_right = (machine.ip in views[key]) == machine.serves
-                    if not is_right and machine.is_drained and self._lists_former_owner(observer, machine):
+                    ports = views[key].get(machine.ip, set())
+                    wanted = machine.working_ports if machine.serves else set()
+                    if ports > wanted and self._lists_former_owner(observer, machine):
                         self._excuse(promise, "the former owner of its address has not failed yet")
                         continue
-                    text = "" if is_right else f"{observer.name} {'lacks' if machine.serves else 'has'} {machine.name}"
-                    self._expect(promise, is_right, text)
+                    text = "" if ports == wanted else f"{observer.name} has {ports} of {machine.name}, not {wanted}"
+                    self._expect(promise, ports == wanted, text)
 
     def _lists_former_owner(self, observer: Machine, machine: Machine) -> bool:
         former = (one for one in self._model.departed() if one.ip == machine.ip)
@@ -328,7 +335,7 @@ class Promises:
         """Check that no departed member gets traffic, nor a last resort while enough others can serve."""
         model, process = self._model, self._processes[observer.name]
         served = {one.service for one in model.running() if one.serves}
-        unwanted = [one for one in model.running() if not one.is_healthy and one.service in served]
+        unwanted = [one for one in model.running() if not one.working_ports and one.service in served]
         left = [one for one in model.departed() if status_at(self._world.hosts[observer.name], one.name) == "left"]
         unwanted += [one for one in left if one.service in served or self._stop_at(observer.name, one) != "daemon"]
         failed = [one for one in model.departed() if one not in left]
@@ -340,7 +347,7 @@ class Promises:
         for machine in unwanted:
             # A reused address may be listed for its other owner.
             if all(model.machines[name].ip != machine.ip for name in model.displaced):
-                listed = process.in_file(machine.service) + process.in_dns(machine.service)
+                listed = process.in_file(machine.service) | process.in_dns(machine.service)
                 self._expect("3 removed", machine.ip not in listed, f"{observer.name} still uses {machine.name}")
 
     # 4. Status

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from random import Random
 from string import ascii_lowercase
 
@@ -86,7 +87,21 @@ def draw_history(seed: int) -> list[str]:
         steps += ["calm", rng.choice(("week", "week restarting"))]
     steps = [step.replace("stop", rng.choice(STOPS)) for step in steps if step != "wait 0"]
     modes = ["delay_tags"] if rng.random() < 0.5 else []
-    return [*modes, f"seeds {rng.choice(('all', 'few', 'temporary'))}", *steps]
+    return [*modes, f"seeds {rng.choice(('all', 'few', 'temporary'))}", *_with_instances(steps, seed)]
+
+
+def _with_instances(steps: list[str], seed: int) -> Iterator[str]:
+    """In half of the histories, give some machines a second instance, and now and then change that."""
+    rng = Random(f"{seed}/instances")
+    share = rng.choice((0, 0.5))
+    for step in steps:
+        yield step
+        kind, *names = step.split()
+        for name in names if kind in ("new", "tag", "drain") else ():
+            if rng.random() < share:
+                yield f"second {name} {rng.choice(('steady', 'steady', 'together', ''))}".strip()
+                if rng.random() < 0.3:
+                    yield f"service {name}"
 
 
 def _with_context(step: str, name: str, other: str, rng: Random) -> list[str]:

@@ -127,8 +127,16 @@ def test_the_template_of_each_recipe_is_found_and_compiles(template):
         ("--service web", "members", ""),
         ('--service "$NAME"', "members", ""),
         ("--service Web", "members", "gossipctl render: option --service: 'Web' is not the name of a service"),
-        ("--tag role=web", "members", "t.j2:2: the field 'service' exists only with the option --service"),
-        ("", "members | sort(attribute='name')", "t.j2:2: the field 'service' exists only with the option --service"),
+        (
+            "--tag role=web",
+            "members",
+            "t.j2:2: the fields 'service' and 'instances' exist only with the option --service",
+        ),
+        (
+            "",
+            "members | sort(attribute='name')",
+            "t.j2:2: the fields 'service' and 'instances' exist only with the option --service",
+        ),
         ("", "members | map(attribute='tags')", ""),
     ],
 )

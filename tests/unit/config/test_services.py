@@ -8,9 +8,9 @@ from gossipd.config.check_url import HTTP_BYTES_MAX
 from gossipd.config.loader import handlers_in, load
 from gossipd.config.sections import CHECK_COUNT_MAX, UNIT_BYTES_MAX
 from gossipd.config.services import Service
-from gossipd.core.services.labels import LABELS_BYTES_MAX
+from gossipd.core.services.labels import LABELS_BYTES_MAX, decode_labels
 from gossipd.daemon.settings.validation import validate
-from gossipd.daemon.settings.warnings import readable_key_warnings
+from gossipd.daemon.settings.warnings import foreign_host_warnings, readable_key_warnings, room_warnings
 from gossipd.errors import ConfigError
 
 WEB = '[[service]]\nname = "web"\nport = 80\n'
@@ -109,8 +109,14 @@ def test_a_name_is_unique_across_files(read):
         (WEB + f'unit = "{"a" * (UNIT_BYTES_MAX + 1)}"', "systemd service"),
         ("[node]\nprotocol = 2\n" + WEB, "node.protocol: services and handlers with once need 3"),
         ('[node]\ntags = {"service:web" = "80"}\n' + WEB, "gossipd sets the tag service:web itself"),
-        (f'[node]\ntags = {{x = "{"x" * 480}"}}\n' + WEB, "node.tags: .* room for services"),
-        ("".join(WEB.replace("web", f"web{number:02}") for number in range(17)), "17 services do not fit"),
+        (f'[node]\ntags = {{x = "{"x" * 495}"}}\n' + WEB, "none for web: .* room for services"),
+        ("".join(WEB.replace("web", f"web{number:02}") for number in range(43)), "42 of 43 .* none for web42:"),
+        (WEB + WEB.replace("80", "81") + 'tags = ["canary"]', "0.toml:7: service.tags: .* share their tags"),
+        (WEB + 'address = "::1"\n' + WEB + 'address = "[0::1]"', "needs another port or address"),
+        *(
+            (WEB + f'address = "{text}"', "service.address: expected the IP address")
+            for text in ("db.example.com", "10.0.0.9:5432", "0.0.0.0", "::", "fe80::1%eth0", "224.0.0.1", "10.0.0.0/8")
+        ),
         ('[[handler]]\nrun = "x"\nonce = "alert"', 'once: needs the key "on"'),
         (
             '[[handler]]\nrun = "x"\non = ["user", "query:x"]\nonce = "alert"',
@@ -174,3 +180,24 @@ def test_labels_are_limited_and_equal_ones_give_equal_tags(read):
     assert len(tag(f'labels = ["{longest}"]')) == 48
     with pytest.raises(ConfigError, match=f"of web take {LABELS_BYTES_MAX + 1} bytes"):
         tag(f'labels = ["{longest}x"]')
+
+
+def test_instances_share_the_labels_and_meta_of_the_last_table_that_has_them(read):
+    config = read(WEB + 'labels = ["a"]\nmeta = {v = "1"}', WEB + 'address = " ::FFFF:10.0.0.9"\nmeta = {v = "2"}')
+    assert config.managed_tags()["service:web"] == "80:down:starting:80/starting,80@10.0.0.9/starting"
+    assert decode_labels(config.labels_blob()) == {"web": (("a",), (("v", "2"),))}
+    (notice,) = config.notices
+    assert "1.toml:5: service.meta: differs" in notice
+
+
+@pytest.mark.parametrize(("host", "warnings"), [("10.0.0.9", 0), ("db.example", 0), ("127.0.0.1", 0), ("10.0.0.8", 1)])
+def test_a_url_may_name_the_address_of_its_instance(read, host, warnings):
+    assert len([*foreign_host_warnings(read(WEB + f'address = "10.0.0.9"\nhttp = "http://{host}/"'))]) == warnings
+
+
+@pytest.mark.parametrize(("count", "name", "tags"), [(25, "backup", []), (10, "node-export", ["exporter", "internal"])])
+def test_the_documented_numbers_of_services_fit(read, count, name, tags):
+    tables = (f'[[service]]\nname = "{name}{n:02}"\nport = 65535\ntags = {tags}\nmeta.v = "1"\n' for n in range(count))
+    config = read(f'node.tags.x = "{"x" * 45}"\n' + "".join(tables))
+    (warning,) = room_warnings(config)
+    assert warning.endswith(f"{name}{count - 1:02}")

@@ -11,7 +11,7 @@ from typing import Any
 
 from gossipd.core.commands import AnnounceRollingRun, Command, EndRollingRun, SetTags
 from gossipd.core.events import Event
-from gossipd.core.serf.tags import require_room
+from gossipd.core.serf.tags import encode_tags
 from gossipd.daemon.engine import OnPartialResult, OnResult
 from gossipd.daemon.rpc.session import Session
 from gossipd.model.services.tags import published_tags
@@ -100,7 +100,7 @@ def keep_tags(backend: FakeBackend, tags: dict[str, str]) -> dict[str, str]:
     def apply_and_submit(command: Command, done: OnResult, part: OnPartialResult | None = None) -> None:
         if isinstance(command, SetTags) and not backend.refuse:
             changed = {key: value for key, value in stored.items() if key not in command.deleted} | command.tags
-            require_room(changed, {}, protocol=5)
+            encode_tags(changed, protocol=5)  # As in Serf's agent, a drain needs room.
             stored.clear()
             stored.update(changed)
             announce()

@@ -13,7 +13,7 @@ from gossipd.ctl.text.output import warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.short_names import shorten_names
 from gossipd.model.ranges import fold
-from gossipd.model.services.tags import Announcement, describe_state
+from gossipd.model.services.tags import Announcement, ServiceState, describe_state
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # resume.py imports this module into an earlier gossipctl, which lacks the class
@@ -166,4 +166,7 @@ def describe_unready(member: Unready) -> str:
 def _describe_announcement(service: Announcement | None) -> str:
     if service is None:
         return "no longer announced"
+    if service.state is ServiceState.UP:
+        down = (f"{one.id} is {describe_state(one.state, one.reason)}" for one in service.instances if one.reason)
+        return ", ".join(["up with fewer instances than before", *down])
     return describe_state(service.state, service.reason)

@@ -111,7 +111,7 @@ class Safeguard:
             if selects_nobody and not lost:  # The text names its servers in a way that is not recognized.
                 lost = {member["name"] for member in self._recorded}
             return lost.intersection(member.name for member in usable)
-        return members_in_text(self._before, usable) - members_in_text(text, usable)
+        return members_in_text(self._before, usable, service) - members_in_text(text, usable, service)
 
     def _could_serve(self, member: Member) -> bool:
         """Return True unless the member has left or is drained, or, without a record, has failed."""

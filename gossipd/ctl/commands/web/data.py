@@ -176,7 +176,14 @@ def _members_json(history: History, inventory: Inventory) -> list[Json]:
             "tags": list(inventory.tags[name].items()),
             "service_tags": [(key, value) for key, value in member.tags.items() if key not in inventory.tags[name]],
             "services": [
-                {"name": one.name, "port": one.port, "state": one.state, "reason": one.reason, "tags": one.tags}
+                {
+                    "name": one.name,
+                    "id": one.id,
+                    "port": one.port,
+                    "state": one.state,
+                    "reason": one.reason,
+                    "tags": one.tags,
+                }
                 for one in inventory.instances[name]
             ],
             "troubles": [

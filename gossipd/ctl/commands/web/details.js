@@ -108,11 +108,11 @@ function detailsView(cluster, doubt) {
       member.services.length > 0 &&
         field(
           "Services",
-          member.services.map(({name, port, state, reason, tags}) =>
+          member.services.map(({name, id, port, state, reason, tags}) =>
             h(
               "div",
-              {key: name},
-              `${name}, port ${port}: `,
+              {key: id},
+              id === name ? `${name}, port ${port}: ` : `${id}: `,
               h("span", {class: SERVICE_LEVELS[state]}, state),
               reason && ` (${printable(reason)})`,
               tags.length > 0 && h("span", {class: "dim"}, ` · ${tags.join(", ")}`),

@@ -51,7 +51,8 @@ class Inventory:
         counts: dict[str, Counter[str]] = {}
         for instances in self.instances.values():
             for instance in instances:
-                counts.setdefault(instance.name, Counter())[instance.state] += 1
+                if not instance.duplicate:
+                    counts.setdefault(instance.name, Counter())[instance.state] += 1
         return {name: counts[name] for name in sorted(counts, key=cached_order)}
 
     def ranks(self) -> dict[str, dict[str, int]]:

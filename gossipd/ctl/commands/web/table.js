@@ -103,12 +103,12 @@ function rowView(cluster, member, index, leading, isSelected) {
   );
 }
 
-function serviceView({name, state}) {
+function serviceView({id, state}) {
   const isNews = state === "down" || state === "drained"; // the row says already that the member has failed
   return h(
     "span",
-    {key: name, class: isNews ? SERVICE_LEVELS[state] : state === "failed" && "dim"},
-    isNews ? `${name} ${state} ` : `${name} `,
+    {key: id, class: isNews ? SERVICE_LEVELS[state] : state === "failed" && "dim"},
+    isNews ? `${id} ${state} ` : `${id} `,
   );
 }
 

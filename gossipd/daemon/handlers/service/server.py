@@ -60,7 +60,7 @@ from gossipd.model.live_output import decode_piece_request
 IDLE_S = 30.0  # The service exits after this long without work. systemd starts it again for the next request.
 SOCKET_CHECK_S = 0.2  # The service checks this often whether its socket unit has been stopped.
 RUNS_MAX = 64  # At most this many scripts run at the same time.
-CHECKS_MAX = 32  # So many check commands may run in addition. A node's tags have room for fewer services.
+CHECKS_MAX = 84  # So many check commands may run in addition. A node's tags have room for no more instances.
 REQUESTS_MAX = 4096  # Each running or waiting request holds a descriptor. Further requests wait in the socket.
 # Queries may have this much input while they wait or run: that of one daemon, and what the previous one has left.
 QUERY_INPUT_BYTES_MAX = 64 << 20

@@ -65,3 +65,18 @@ def test_after_any_changes_a_tag_has_the_used_instances_with_it(seed):
         tag = rng.choice("abc")
         used = [one.member.address[0] for one in catalog.instances("web") if one.used and tag in tags[one.member.name]]
         assert list(summary(look_up(zones, f"{tag}.{WEB}"))[1:]) == used
+
+
+def test_each_listed_instance_has_a_target_of_its_own_and_appears_once():
+    outside = "0:::80@10.0.0.2,80@fd00--9"
+    lists = tagged(1, "v2", "81:::80/refused,81,82"), tagged(2, ""), tagged(3, "", outside), tagged(4, "", outside)
+    zones = zones_of(*lists)
+    names = ["80.0a000002", f"80.fd{'0' * 29}9", "81.0a000001", "82.0a000001"]
+    records = [f"1 1 {name[:2]} {name}.addr.node.internal." for name in names]
+    assert summary(look_up(zones, WEB, "SRV")) == ("NOERROR", *records)
+    assert summary(look_up(zones, f"v2.{WEB}", "SRV")) == ("NOERROR", *records[2:])
+    assert summary(look_up(zones, WEB)) == ("NOERROR", "10.0.0.1", "10.0.0.2")
+    assert summary(look_up(zones, f"{names[1]}.addr.node.internal", "AAAA")) == ("NOERROR", "fd00::9")
+    assert summary(look_up(zones, "0a000001.addr.node.internal")) == ("NOERROR",)
+    for name in ("83.0a000001", "x.0a000001", "81.0a000009"):
+        assert summary(look_up(zones, f"{name}.addr.node.internal")) == ("NXDOMAIN",)

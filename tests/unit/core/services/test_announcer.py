@@ -149,17 +149,20 @@ def test_managed_tags_are_announced_but_neither_saved_nor_changed_by_clients():
 
 def test_the_longest_state_fits_beside_the_largest_tags_that_a_client_can_set():
     bench = SerfBench(managed_tags={"service:web": "80"})
-    bench.run_command(SetTags({"x": "x" * 476}))
-    with pytest.raises(CommandError, match="exceeds limit"):
-        bench.run_command(SetTags({"x": "x" * 477}))
+    bench.run_command(SetTags({"x": "x" * 490}))
+    with pytest.raises(CommandError, match="exceeds limit") as error:
+        bench.run_command(SetTags({"x": "x" * 491}))
+    assert "would hide web" in error.value.full and len(bench.member("me").meta) == 512
     bench.serf.local_node.set_service_states({"service:web": "80:down:not-http"}, bench.now, bench.out)
-    assert len(bench.member("me").meta) == 512
+    assert bench.tags("me")["service:web"] == "80:down:not-http"
+    bench.run_command(SetTags({"drain": "yes", "drain:web": "yes"}))
+    assert bench.tags("me") == {"x": "x" * 490, "service:web": "80:drained", "drain": "yes", "drain:web": "yes"}
 
 
 def test_new_managed_tags_keep_known_states_and_win_over_a_change_that_is_being_saved():
     disk = SlowDisk()
     bench = SerfBench(tags={"service:db": "5432"}, managed_tags={"service:web": "80"}, save_tags=disk.save)
-    bench.run_command(SetTags({"x": "x" * 450}))
+    bench.run_command(SetTags({"x": "x" * 470}))
     starting = {key: f"{port}:down:starting" for key, port in UP.items()}
     bench.serf.local_node.replace_managed_tags(starting | {"once:alert": "yes"}, bench.now, bench.out)
     disk.writes[0][1]("", bench.now, bench.out)

@@ -247,3 +247,18 @@ async def test_after_any_changes_the_api_agrees_with_dns_and_equal_indexes_mean_
                     if target == WEB:
                         used = [one.used for one in api.catalog.get().instances("web")]
                         assert [worst != "critical" for worst in response.worst] == used
+
+
+@in_virtual_time
+async def test_each_instance_has_an_entry_and_a_shared_one_comes_from_a_member_that_serves_it():
+    outside = "0:::80@10.9.9.9"
+    members = web(1, "81:::80/refused,81"), web(2, outside, status="failed"), web(3, outside), web(4, outside)
+    async with running(*members) as api:
+        entries = (await api.get("catalog/service/web")).body
+        assert [(one["Node"], one["ServiceID"], one["ServiceAddress"], one["ServicePort"]) for one in entries] == [
+            ("web1", "web@80", "10.0.0.1", 80),
+            ("web1", "web@81", "10.0.0.1", 81),
+            ("web3", "web@10.9.9.9:80", "10.9.9.9", 80),
+        ]
+        passing = (await api.get("health/service/web?passing")).body
+        assert [one["Checks"][1]["CheckID"] for one in passing] == ["service:web@81", "service:web@10.9.9.9:80"]

@@ -26,9 +26,10 @@ from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.dns.fakes import Cluster
 
 DOWN = "80:down:refused"
+LISTS = ["80:::80,81", "81:::80/refused,81", "0:::80@10.0.0.1", "0:down:tls:80@10.0.0.1/tls,81@fd00--1/tls"]
 NAMES = ["a", "A", "a.", "b.x", "B.x", "c d", "e", "x"]
 HOSTS = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "fd00::1"]
-NODES = ["a", "b.x", "e", "x", "addr", *(f"{pack_ip(host).hex()}.addr" for host in HOSTS)]
+NODES = ["a", "b.x", "e", "x", "addr", *(f"{port}{pack_ip(host).hex()}.addr" for host in HOSTS for port in ("", "80."))]
 
 
 @pytest.fixture(autouse=True)
@@ -45,7 +46,7 @@ def random_member(rng, name, now):
     if rng.random() < 0.1:
         return None
     status = rng.choice(["alive", "alive", "alive", "failed", "failed", "leaving", "left"])
-    member = provider(name, rng.choice(HOSTS), rng.choice(["80", "80", "81", DOWN, "80:drained", ""]), status)
+    member = provider(name, rng.choice(HOSTS), rng.choice(["80", "80", "81", DOWN, "80:drained", "", *LISTS]), status)
     member.since = now
     member.last_stop = Stop(1, rng.choice([StopKind.NONE, StopKind.DAEMON]))
     return member

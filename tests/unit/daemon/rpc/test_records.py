@@ -39,6 +39,7 @@ from gossipd.model.troubles import Trouble
                 "AdviceParts": [{"Command": False, "Text": "run:"}, {"Command": True, "Text": "ls"}],
                 "Cause": "unknown",
                 "Members": ("a",),
+                "Place": "",
                 "Planned": False,
                 "PluralReason": "fail",
                 "PublicReason": "",

@@ -535,3 +535,25 @@ async def test_a_drain_unit_that_is_yet_to_start_gets_no_advice(
 
 def test_a_stopped_drain_unit_is_recognized_by_the_file_that_gossipd_resume_creates():
     assert 'touch "$MARKERS/$1.held"' in (ROOT / "systemd/gossipd-resume").read_text()
+
+
+@in_virtual_time
+async def test_instances_have_their_own_checks_and_keep_their_states_when_others_come_and_go(markers):
+    stopped = Service("web", 81, unit="other")
+    async with a_machine(WEB) as machine:
+        for services, tag in [((stopped, WEB), "80:::81/stopped,80"), ((WEB,), "80")]:
+            replace_tags = machine.engine.node.serf.local_node.replace_managed_tags
+            machine.engine.run_in_core(partial(replace_tags, Config(services=services).managed_tags()))
+            machine.checker.replace(services)
+            assert await machine.tag_after(0.2) == tag
+            reasons = [(one.cause, one.reason) for one in machine.service_troubles.troubles()]
+            down = "service", "web@81 is down: its unit is not active (other.service)"
+            assert reasons == ([down] if stopped in services else [])
+
+
+@in_virtual_time
+async def test_an_instance_is_checked_at_its_address():
+    async with a_machine(Service("web", 80, address="192.0.2.9"), error=errno.ECONNREFUSED) as machine:
+        assert await machine.tag_after(0.2) == "0:down:refused:80@192.0.2.9/refused"
+        (trouble,) = machine.troubles()
+        assert "nothing listens at 192.0.2.9:80" in trouble.reason and "check the server at 192.0.2.9" in trouble.advice

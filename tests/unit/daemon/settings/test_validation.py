@@ -38,8 +38,15 @@ def test_an_unknown_user_is_blamed_on_the_list_that_names_it(tmp_path, key):
     assert str(caught.value).startswith(f"{config.where('rpc', key)}: ")
 
 
-@pytest.mark.parametrize(("tags", "blamed"), [("", "^30 services do not fit"), ('node.tags = {a = "1"}', r"a\.toml:1")])
-def test_services_that_do_not_fit_are_blamed_only_if_there_are_no_tags(tmp_path, tags, blamed):
-    services = "".join(f'\n[[service]]\nname = "service-{port}"\nport = {port}' for port in range(1, 31))
+@pytest.mark.parametrize(
+    ("tags", "blamed"),
+    [
+        ("", "room for 30 of 32 services, and none for service-31, service-32:"),
+        (f'node.tags.a = "{"x" * 510}"', r"a\.toml"),
+    ],
+    ids=["services", "tags"],
+)
+def test_what_does_not_fit_is_named(tmp_path, tags, blamed):
+    services = "".join(f'\n[[service]]\nname = "service-{port}"\nport = {port}' for port in range(1, 33))
     with pytest.raises(ConfigError, match=blamed):
         validate(settings(tmp_path, tags + services))

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.serf.tags import require_room
-from gossipd.errors import CommandError
 from gossipd.model.services.tags import (
     NAME_LENGTH_MAX,
+    Announcement,
     announcements,
     describe_reason,
-    longest_tags,
     published_tags,
     with_states_from,
 )
@@ -31,7 +29,7 @@ from gossipd.model.services.tags import (
     ],
 )
 def test_a_value_gives_a_port_a_state_and_a_short_printable_reason(value, expected):
-    assert list(announcements({"service:web": value, "role": "80"})) == [("web", *expected)]
+    assert list(announcements({"service:web": value, "role": "80"})) == [Announcement("web", *expected)]
 
 
 @pytest.mark.parametrize("value", ["", "0", "65536", "-1", "+80", " 80", "80 ", "8_0", "٨٠", "²", "http", "9" * 500])
@@ -73,16 +71,6 @@ def test_a_state_carries_over_only_to_the_same_name_and_port_and_a_drain_does_no
     assert with_states_from(managed, source | {"service:gone": "80"}) == managed | changed
 
 
-def test_fifteen_services_with_names_of_five_letters_fit_in_every_state():
-    def services(count):
-        return {f"service:web{number:02}": "8080" for number in range(count)}
-
-    require_room({}, services(15), 5)
-    with pytest.raises(CommandError, match="exceeds limit of 512") as error:
-        require_room({}, services(16), 5)
-    assert "room for services" in error.value.full
-
-
 def test_an_invalid_tag_does_not_hide_the_services_after_it():
     assert [one.service for one in announcements({"service:db": "none", "service:web": "80"})] == ["web"]
 
@@ -97,10 +85,9 @@ def test_a_name_may_have_any_letter_digit_or_inner_hyphen():
     assert [one.service for one in announcements({f"service:{name}": "80" for name in names})] == names
 
 
-def test_managed_tags_win_and_only_they_reserve_room_for_a_reason():
+def test_managed_tags_win():
     tags, managed = {"service:db": "5432", "service:web": "1"}, {"service:web": "80"}
     assert published_tags(tags, managed) == {"service:db": "5432", "service:web": "80"}
-    assert longest_tags(tags, managed) == {"service:db": "5432", "service:web": "80:down:xxxxxxxx"}
 
 
 @pytest.mark.parametrize("reason", ["starting", "stopped", "refused", "timeout", "network", "not-http", "flapping"])

@@ -67,7 +67,9 @@ def test_the_line_of_an_event_says_what_happened_to_services(shown, kind, before
 
 def test_json_only_gains_a_key(shown):
     record = json.loads(shown("member-update", [member("ann", UP, DOWN)], "--json"))
-    assert record.pop("services") == [{"name": "web", "member": "ann", "state": "down", "reason": "refused"}]
+    assert record.pop("services") == [
+        {"name": "web", "id": "web", "member": "ann", "state": "down", "reason": "refused"}
+    ]
     assert record | {"services": []} == json.loads(shown("member-update", [member("ann", UP, UP)], "--json"))
 
 
@@ -107,3 +109,16 @@ def test_changes_that_do_not_fit_the_field_are_left_out():
     room = FIELD_BYTES_MAX - len(field(0))
     assert len(field(room)) == FIELD_BYTES_MAX
     assert [entry["name"] for entry in json.loads(field(room + 1))] == ["db"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "text"),
+    [
+        ("80:::80,81", "81:::80/refused,81", "web@80 is down (connection refused)"),
+        ("80", "80:::80,81", "web@81 is up"),
+    ],
+)
+def test_a_line_names_only_the_instance_that_has_changed(shown, before, after, text):
+    assert shown("member-update", [member("ann", {"service:web": before}, {"service:web": after})]).endswith(
+        f"  {text}\n"
+    )

@@ -318,3 +318,19 @@ def test_force_is_not_offered_if_the_run_has_broken_another_service_of_the_stand
     cluster.script = lambda name: cluster.set_tag(name, "service:db", "1:down:refused")
     code, _, err = roll("--wait=5")
     assert code == 4 and "standby" not in err
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "code", "message"),
+    [
+        ("80:::80,81", "80:::80,81/refused", 4, "fewer instances than before, web@81 is down (connection refused)"),
+        ("80:::80,81", "80", 4, "fewer instances than before"),
+        ("80:::80,81", "82:::80/stopped,82,83", 0, ""),
+        ("80:::80,81/refused", "80:::80,81/refused", 0, "not up now: web@81 on web1"),
+    ],
+)
+def test_a_wait_needs_as_many_instances_as_were_up_before(roll, cluster, before, after, code, message):
+    cluster.add("web1", {"role": "web", WEB: before})
+    cluster.script = lambda name: cluster.set_tag("web1", WEB, after, after_s=1)
+    status, out, err = roll("--wait=10s")
+    assert status == code and message in out + err

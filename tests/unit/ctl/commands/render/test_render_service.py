@@ -9,6 +9,7 @@ import pytest
 
 from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
 from tests.support.members import build_member
+from tests.support.paths import ROOT
 from tests.support.screens import assert_screen
 from tests.unit.ctl.commands.render.test_render import NAMES, failed
 from tests.unit.daemon.rpc.fakes import a_member
@@ -149,3 +150,42 @@ def test_screen_of_mistakes_with_services(transcript, members, tmp_path, monkeyp
         "servers.j2 servers",
     ]
     assert_screen("render/services", transcript(*(f"render {words}" for words in lines)))
+
+
+OUTSIDE = {"service:web": "0:::80@fd00--9"}
+
+
+@pytest.fixture
+def several(members):
+    members[:3] = [a_member("a", 1, tags={"service:web": "81:::80/x y,81,82"})]
+    members += [a_member(name, host, tags=OUTSIDE) for host, name in enumerate("bc", 2)]
+    return members
+
+
+def test_a_template_for_one_instance_gets_one_that_works_and_a_shared_one_once(render, several):
+    template = "{% for m in members %}\n{{ m.host }} {{ m.service.port }}\n{% endfor %}"
+    assert render(template, *WEB) == (0, "", "192.0.2.1 81\nfd00::9 80\n")
+    several[-2] = failed("b", 2, 100, tags=OUTSIDE)
+    assert render(template, *WEB) == (0, "", "192.0.2.1 81\nfd00::9 80\n")
+
+
+@pytest.mark.parametrize("recipe", ["haproxy", "nginx", "prometheus"])
+def test_the_recipes_use_all_instances(render, several, recipe):
+    code, err, text = render((ROOT / f"packaging/render/{recipe}.j2").read_text(), *WEB)
+    addresses = "192.0.2.1:80", "192.0.2.1:81", "192.0.2.1:82", "[fd00::9]:80"
+    assert (code, err, [*map(text.count, addresses)]) == (0, "", [0, 1, 1, 1])
+
+
+def test_an_unsafe_value_of_an_instance_leaves_out_only_its_member(render, several):
+    template = "{% for m in members %}{% for i in m.instances %}{{ i.reason or m.name }}{% endfor %}{% endfor %}"
+    assert render(template, *WEB, "--failed")[2] == "b"
+
+
+def test_the_client_and_the_metrics_count_a_shared_instance_once(ctl, several):
+    rows = json.loads(ctl("services", "--json")[1])["services"]
+    assert [(row["id"], row["used"], row["duplicate"]) for row in rows[2:]] == [
+        ("web@82", True, False),
+        ("web@[fd00::9]:80", True, False),
+        ("web@[fd00::9]:80", False, True),
+    ]
+    assert 'gossipd_service_instances{service="web",state="up"} 3\n' in ctl("metrics")[1]

@@ -181,7 +181,7 @@ def test_the_record_of_a_member():
         "rtt": 1.234,
         "tags": [["role", "db"]],
         "service_tags": [["service:web", "80:down:refused"]],
-        "services": [{"name": "web", "port": 80, "state": "down", "reason": "refused", "tags": []}],
+        "services": [{"name": "web", "id": "web", "port": 80, "state": "down", "reason": "refused", "tags": []}],
         "troubles": [{"group": found["groups"][0]["id"], "reason": "why", "advice": []}],
         "earlier": [{"state": "failed", "start": ms(-90), "end": ms(-80), "reason": "silent"}],
         "ranks": {"state": 1, "address": 0, "services": 0, "tags": 0},
