@@ -38,6 +38,8 @@ class TroubleLike(Protocol):
     @property
     def members(self) -> Sequence[str]: ...
     @property
+    def place(self) -> str: ...
+    @property
     def services(self) -> Sequence[str]: ...
     @property
     def since(self) -> float: ...
@@ -195,7 +197,9 @@ def _is_silence(cause: str) -> bool:
 def _common_reason(trouble: TroubleLike) -> str:
     """Return the reason of a trouble in the plural, and without its details if the table of causes has such a form."""
     traits = traits_of(trouble.cause)
-    if traits.concerns_service:
+    if trouble.cause == TroubleCause.SERVICE and trouble.place:
+        common = f"instances of {trouble.services[0]} are down"
+    elif traits.concerns_service:
         common = traits.common_reason.format(service=trouble.services[0]) if len(trouble.services) == 1 else ""
     else:
         # Another trouble that names several members describes the path between them, or was combined already.

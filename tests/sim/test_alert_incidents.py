@@ -26,6 +26,10 @@ INCIDENTS = {
         "second c steady; service c; wait 50",
         {40: "Trouble: c: db@80 is down: connection refused", 70: "All clear: db@80 is up on c; *"},
     ),
+    "both instances of one machine": (
+        "second a together; service a; wait 50",
+        {40: "Trouble: a: instances of web are down", 70: "All clear: web@80 is up on a; web@81 is up on a; *"},
+    ),
     "a power cut": ("cut c; wait 60", {45: C_IS_DOWN, 80: "All clear: db is available; c is back; it lasted 5?s"}),
     "the database returns first from a split": (
         "new d e; wait 10; mail c d e; split c d e; wait 60; split d e; wait 70",

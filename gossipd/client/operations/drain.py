@@ -79,6 +79,7 @@ class DrainResult:
     obsolete: list[str]  # the names that are no services of the node, and whose drains were removed
     not_up: list[str] = field(default_factory=list)  # the services for which `undrain` has waited in vain
     unsaved: str = ""  # why the daemon has not been able to save the change
+    shared: list[ServiceInstance] = field(default_factory=list)  # those that are also in use through another member
 
 
 class TagsFull(GossipdError):
@@ -183,10 +184,14 @@ def _read_result(
     client: Client, daemon: DaemonState, names: Collection[str], is_sent: bool, obsolete: list[str]
 ) -> DrainResult:
     members = client.members()
+    instances = list_instances(members, names)
+    own = [one for one in instances if one.member == daemon.name]
+    duplicates = {(one.name, one.address) for one in own if one.duplicate}
     others = [member for member in members if member.name != daemon.name and member.status != "left"]
     return DrainResult(
         node=daemon.name,
-        instances=[instance for instance in list_instances(members, names) if instance.member == daemon.name],
+        instances=own,
+        shared=[one for one in instances if one.used and (one.name, one.address) in duplicates],
         doubt=_doubt_about_delivery(client, daemon, others, is_sent),
         is_alone=not others,
         obsolete=obsolete,

@@ -79,6 +79,8 @@ def _drain(arguments: Arguments, names: list[str]) -> int:
     drained = ", ".join(dict.fromkeys(instance.name for instance in result.instances))
     waited = f"; clients have had {wait_s:g} s to follow" if wait_s and not result.doubt else ""
     _show(result, [f"drained on {result.node}: {drained}{waited}"], arguments)
+    for one in result.shared:
+        warn(f"warning: {one.name} at {one.address} still gets traffic, because {one.member} announces it too")
     if result.doubt:
         warn(
             f"{_describe_doubt(result.doubt)}, so other machines may still send traffic here. The drain stays in effect"

@@ -199,5 +199,5 @@ def test_a_url_may_name_the_address_of_its_instance(read, host, warnings):
 def test_the_documented_numbers_of_services_fit(read, count, name, tags):
     tables = (f'[[service]]\nname = "{name}{n:02}"\nport = 65535\ntags = {tags}\nmeta.v = "1"\n' for n in range(count))
     config = read(f'node.tags.x = "{"x" * 45}"\n' + "".join(tables))
-    (warning,) = room_warnings(config)
+    (warning,) = room_warnings(config, config.serf_config().tags)
     assert warning.endswith(f"{name}{count - 1:02}")

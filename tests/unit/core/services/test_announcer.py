@@ -149,9 +149,9 @@ def test_managed_tags_are_announced_but_neither_saved_nor_changed_by_clients():
 
 def test_the_longest_state_fits_beside_the_largest_tags_that_a_client_can_set():
     bench = SerfBench(managed_tags={"service:web": "80"})
-    bench.run_command(SetTags({"x": "x" * 490}))
     with pytest.raises(CommandError, match="exceeds limit") as error:
         bench.run_command(SetTags({"x": "x" * 491}))
+    bench.run_command(SetTags({"x": "x" * 490}))
     assert "would hide web" in error.value.full and len(bench.member("me").meta) == 512
     bench.serf.local_node.set_service_states({"service:web": "80:down:not-http"}, bench.now, bench.out)
     assert bench.tags("me")["service:web"] == "80:down:not-http"

@@ -164,3 +164,10 @@ def test_a_bare_undrain_waits_only_for_what_it_puts_back(ctl, backend, tags, clo
     change(backend, {"service:web": "8080:down:refused", drain: "yes"})
     code, out, _ = ctl("undrain", "--wait=1")
     assert (code, clock.now) == (status, 1 if status else 0) and "web is down" in out
+
+
+def test_a_drain_says_that_another_member_announces_the_same_instance(transcript, backend, tags):
+    outside = {"service:web": "0:::80@10.0.0.9"}
+    change(backend, outside)
+    backend.member_list[1] = a_member("beta", 12, tags=outside)
+    assert "web at 10.0.0.9:80 still gets traffic, because beta announces it too" in transcript("drain web")

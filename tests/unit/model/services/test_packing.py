@@ -12,8 +12,10 @@ from gossipd.core.serf.tags import (
     encode_map,
     encode_tags,
     has_full_drain,
+    hidden_services,
     require_room,
     sent_tags,
+    validate_change,
 )
 from gossipd.daemon.handlers.service.server import CHECKS_MAX
 from gossipd.errors import CommandError
@@ -100,3 +102,24 @@ def test_another_value_under_the_packed_key_is_an_ordinary_tag(value):
 def test_the_handler_service_can_run_a_check_for_every_instance():
     ports = ",".join(map(str, range(1, CHECKS_MAX + 2)))
     assert lacks_room({}, {"service:a": f"1:::{ports}"})
+
+
+def test_the_drains_of_removed_services_take_no_room():
+    drains = {f"drain:backup{number:02}": "yes" for number in range(25)}
+    assert sent_tags(drains | {"x": "x" * 100}, {}) == {"x": "x" * 100}
+
+
+def test_failures_in_lists_hide_no_plain_service_and_only_those_of_which_there_was_a_warning():
+    managed = {f"service:backup{number:02}": "8080:::8080,8081/refused" for number in range(14)} | {
+        "service:db": "5432"
+    }
+    hidden = {key.removeprefix("service:") for key in managed.keys() - sent_tags({}, managed).keys()}
+    assert hidden and hidden <= set(hidden_services({}, with_reason(managed, ""))) - {"db"}
+
+
+@pytest.mark.parametrize(
+    "new", [{"sv:": "a:AFAAA"}, {"service:a": "80:drained:+a"}, {"drain:a": "yes", "x": "x" * 500}]
+)
+def test_a_tag_is_refused_if_it_would_not_arrive_as_it_is(new):
+    with pytest.raises(CommandError):
+        validate_change({}, new, {})
