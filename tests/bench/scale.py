@@ -1,6 +1,6 @@
 """Measures the costs that must not grow with the cluster: `python -m tests.bench.scale [--write]`.
 
-One real daemon serves DNS among stand-ins (stand_in.py). All have two instances each of the same five services.
+One real daemon serves DNS among stand-ins (stand_in.py). All have the same five services, which is the costliest case.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ from tests.support.name_server import ask
 from tests.support.processes import GOSSIP_PORT, Gossipd, Lab, free_host, wait_until
 
 SERVICES = ("web", "api", "db", "cache", "metrics")
-BOTH_UP = "80:::80,81"
-UP = {f"service:{name}": BOTH_UP for name in SERVICES}
-DOWN = "80:down:refused:80/refused,81/refused"
+UP = {f"service:{name}": "80" for name in SERVICES}
+DOWN = "80:down:refused"
+PAIRS_UP = dict.fromkeys(UP, "80:::80,81")
+PAIR_DOWN = "80:down:refused:80/refused,81/refused"
 ROUNDS = 5
 CHANGES = 200
 CHANGE_INTERVAL_S = 0.05  # The members of a cluster share a budget of 20 updates a second.
@@ -52,7 +53,7 @@ def addresses(daemon: Gossipd) -> set[str]:
 def change_cpu_s(members: int, changes: int = CHANGES) -> float:
     """Return the daemon's CPU time for one changed instance and the answer that shows it, with all side effects."""
     key = os.urandom(32)
-    cluster = StandIn(members, key, UP)
+    cluster = StandIn(members, key, PAIRS_UP)
     with cluster.running(), Lab() as lab:
         host = free_host()
         settings = {"dns": {"bind": host}, "snapshot": {"path": str(lab.directory / "snapshot")}}
@@ -66,7 +67,7 @@ def change_cpu_s(members: int, changes: int = CHANGES) -> float:
         before_s = cpu_s(daemon.pid)
         for number in range(changes):
             is_up = number % 2 == 1
-            cluster.change_tags((host, GOSSIP_PORT), index, UP if is_up else {"service:web": DOWN})
+            cluster.change_tags((host, GOSSIP_PORT), index, PAIRS_UP if is_up else {"service:web": PAIR_DOWN})
             time.sleep(CHANGE_INTERVAL_S)
             wait_until(lambda is_up=is_up: (changing in addresses(daemon)) == is_up, "the change in DNS")
         return (cpu_s(daemon.pid) - before_s) / changes
@@ -87,7 +88,7 @@ def longest_pauses(members: int, phase_s: float = PHASE_S, sends_alerts: bool = 
         for phase in _phases(daemon, cluster):
             for number in range(round(phase_s / CHANGE_INTERVAL_S)):
                 index = number // 2 % members
-                cluster.change_tags((daemon.host, GOSSIP_PORT), index, {"service:api": BOTH_UP if number % 2 else DOWN})
+                cluster.change_tags((daemon.host, GOSSIP_PORT), index, {"service:api": "80" if number % 2 else DOWN})
                 kind = ("A", "AAAA", "SRV")[number % 3]
                 ask(daemon.host, f"{SERVICES[number % len(SERVICES)]}.service.internal", kind, tcp=number % 20 == 0)
                 time.sleep(CHANGE_INTERVAL_S)

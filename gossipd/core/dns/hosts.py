@@ -9,7 +9,7 @@ An instance in a list has the name PORT.ADDRESS.addr, because HAProxy uses only 
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
@@ -28,19 +28,20 @@ _ADDRESS_NAME = re.compile(r"(\d+\.)?([0-9a-f]{8}|[0-9a-f]{32})\.addr", re.IGNOR
 
 
 class Host(NamedTuple):
-    """A member that may be running, or one of its instances."""
+    """A member that may be running, or another address at which it announces instances."""
 
     rank: bytes  # A sort key that survives changes and restarts, but differs between nodes (rendezvous hashing).
     name: str
     labels: Name  # The labels before node.DOMAIN, or () if the name cannot be a host name there.
     address: RecordBody
     is_gone: bool
-    port: int = 0  # Only a listed instance has one.
+    instance_host: str = ""
 
-    def for_instance(self, one: Announcement) -> Host:
-        """Return the host for a listed instance, whose rank follows that of its member."""
-        address = _address_record(pack_ip(one.host)) if one.host else self.address
-        return Host(self.rank + one.suffix.encode(), self.name, (), address, self.is_gone, one.port)
+    def at(self, host: str) -> Host:
+        """Return the host for the `host` of an instance. Its rank follows that of its member."""
+        if not host:
+            return self
+        return Host(self.rank + host.encode(), self.name, (), _address_record(pack_ip(host)), self.is_gone, host)
 
     @property
     def address_labels(self) -> Name:
@@ -58,6 +59,10 @@ class Hosts:
         self._names_below: Counter[Name] = Counter()
         self._listed: dict[str, Sequence[Announcement]] = {}  # The services of the members that have a list.
         self._instance_names: Counter[bytes] = Counter()  # Their names and the suffixes of those, with dots.
+
+    @property
+    def has_lists(self) -> bool:
+        return bool(self._listed)
 
     def addresses(self, labels: Name) -> list[RecordBody] | None:
         """Return the records of a name, [] if it is only the suffix of other names, or None if it does not exist."""
@@ -130,10 +135,13 @@ def _address_record(ip: bytes) -> RecordBody:
 
 
 def _instance_names(host: Host, services: Sequence[Announcement]) -> Iterator[bytes]:
+    ports: dict[str, set[int]] = defaultdict(set)
     for said in services:
         for one in said.listed:
-            parent = b"%b.%b" % ((pack_ip(one.host) if one.host else host.address.data).hex().encode(), _ADDRESS)
-            yield from (b"%d.%b" % (one.port, parent), parent, _ADDRESS)
+            ports[one.host].add(one.port)
+    for instance_host in ports:
+        parent = b".".join(host.at(instance_host).address_labels)
+        yield from [_ADDRESS, parent, *(b"%d.%b" % (port, parent) for port in ports[instance_host])]
 
 
 def split_labels(host_name: str) -> Name:

@@ -120,6 +120,8 @@ def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanatio
 
 
 def _member_names(instances: list[SimilarInstances[Member]]) -> tuple[str, ...]:
+    if len(instances) == 1:
+        return tuple(instances[0].names)
     return tuple(sorted(dict.fromkeys(chain.from_iterable(similar.names for similar in instances))))
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_UPDATE
@@ -14,6 +15,8 @@ from gossipd.model.stops import StopKind
 
 FIELD_BYTES_MAX = 48 << 10
 """The size limit of the field, which shares a datagram with the message and the names of the members."""
+CHANGES_CACHED_MAX = 16
+"""In a large outage, thousands of members have the same few changes."""
 
 LEFT = "left"  # The member has left.
 REMOVED = "removed"  # The member no longer announces the service.
@@ -32,7 +35,9 @@ def services_field(kind: str, members: Iterable[Member]) -> str:
     """
     names_by_change: dict[_Change, list[str]] = {}
     for member in members:
-        for change in _changes(kind, member):
+        after = decode_services(member.meta)
+        before = decode_services(member.shown[2]) if member.shown else after
+        for change in _changes(kind, before, after, member.stop):
             names_by_change.setdefault(change, []).append(member.name)
     entries = []
     room = FIELD_BYTES_MAX - len("[]")
@@ -46,10 +51,9 @@ def services_field(kind: str, members: Iterable[Member]) -> str:
     return f"[{','.join(entries)}]" if entries else ""
 
 
-def _changes(kind: str, member: Member) -> list[_Change]:
+@lru_cache(maxsize=CHANGES_CACHED_MAX)
+def _changes(kind: str, before: Sequence[Announcement], after: Sequence[Announcement], stop: str) -> Sequence[_Change]:
     """Return the new state of each of the member's services that the event affects."""
-    after = decode_services(member.meta)
-    before = decode_services(member.shown[2]) if member.shown else after
     listed = {said.service for said in (*before, *after) if said.listed}
     current = _announced(after, listed)
     previous = _announced(before, listed)
@@ -60,7 +64,7 @@ def _changes(kind: str, member: Member) -> list[_Change]:
     if kind == MEMBER_JOIN:
         return [*current.values(), *removed]
     if kind == MEMBER_LEAVE:
-        reason = StopKind.DAEMON if member.stop == StopKind.DAEMON else ""
+        reason = StopKind.DAEMON if stop == StopKind.DAEMON else ""
         return [_Change(one.id, LEFT, reason) for one in current.values()] + removed
     if kind == MEMBER_FAILED:  # A drained instance stays drained, as it does in the catalog.
         lost = [_Change(one.id, ServiceState.FAILED) for one in current.values() if not _is_drain(one)]

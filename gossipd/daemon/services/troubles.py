@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from gossipd.config.handlers import AFTER_S
 from gossipd.core.events import Event, MemberEvent
@@ -56,7 +57,8 @@ class ServiceTroubles:
         inputs = catalog.troubled(name), explanations, sees_cluster
         if self._inputs != inputs:
             self._update_start_times(catalog, sees_cluster)
-            self._troubles = service_troubles(catalog, name, explanations, self._start_of, sees_cluster=sees_cluster)
+            since = partial(self._start_of, catalog)
+            self._troubles = service_troubles(catalog, name, explanations, since, sees_cluster=sees_cluster)
             self._inputs = inputs
         # An event may arrive after its change has been seen here, and must not date the member's next change.
         self._event_times = {}
@@ -91,7 +93,8 @@ class ServiceTroubles:
             for similar in instances:
                 known = earlier.get((similar.id, similar.state), {})
                 times = self._since.setdefault((similar.id, similar.state), {})
-                times |= {name: known[name] if name in known else events.get(name, now) for name in similar.names}
+                for name in similar.names:
+                    times[name] = known[name] if name in known else events.get(name, now)
         latest_event = max(self._event_times.values(), default=now)
         self._outage_since = {
             name: self._outage_since.get(name, latest_event)
@@ -99,10 +102,10 @@ class ServiceTroubles:
             if sees_cluster and not catalog.up(name)
         }
 
-    def _start_of(self, similar: SimilarInstances[Member]) -> float:
+    def _start_of(self, catalog: Catalog[Member], similar: SimilarInstances[Member]) -> float:
         """Return when the trouble with some instances began. An outage began only when the last instance was lost."""
         if has_left(similar):
-            return min(member.since for member in similar.members)
+            return min(member.since for member in catalog.members(similar.names))
         if similar.state is not ServiceState.DRAINED and similar.service in self._outage_since:
             return self._outage_since[similar.service]
         times = self._since[similar.id, similar.state]
