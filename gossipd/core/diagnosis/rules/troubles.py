@@ -164,9 +164,9 @@ def _missing_troubles(evidence: Evidence) -> list[Trouble]:
 
 def _member_troubles(evidence: Evidence, tested: list[Trouble], now: float) -> list[Trouble]:
     """Return the troubles with single members and with hosts that are not members. `tested` follow from findings."""
-    live_hosts = {member.address[0] for member in evidence.others}
-    departed_by_host = _departed_by_host(evidence)
     mismatches = evidence.key_mismatches
+    live_hosts = {member.address[0] for member in evidence.others} if mismatches or evidence.name_conflicts else set()
+    departed_by_host = _departed_by_host(evidence)
     troubles = _name_troubles(evidence, live_hosts)
     named = {name for trouble in troubles for name in trouble.members}
     running = [one for one in tested if not traits_of(one.cause).may_be_gone and one.members[0] not in named]
