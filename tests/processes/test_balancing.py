@@ -27,7 +27,7 @@ def test_haproxy_finds_the_one_server_that_lives_among_many_that_have_just_died(
         balancer = Balancer(lab, "gossipd", "haproxy", network["haproxy"])
         balancer.configure(
             [
-                {"name": f"web{number}", "host": network["web1"].host, "service": {"port": 79 + number}}
+                {"name": f"web{number}", "host": network["web1"].host, "tags": {"port": str(79 + number)}}
                 for number in range(1, 11)
             ]
         )

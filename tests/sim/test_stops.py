@@ -94,3 +94,15 @@ def test_the_records_in_a_push_pull_have_a_size_limit():
     state = messages.PushPullState(1, {}, [], 1, 1, stops={"x" * messages.STOPS_BYTES_MAX: NO_STOP})
     with pytest.raises(WireError, match="Stops"):
         messages.decode_push_pull(messages.encode_push_pull(state))
+
+
+@pytest.mark.parametrize("ending", ["stop", "stop_daemon", "kill"])
+def test_a_member_that_is_forgotten_just_after_a_restart_leaves_no_outage_and_no_address(ending):
+    fleet = Fleet(new_world(1))
+    for step in f"new a b c d; wait 5; {ending} c; wait 9; restart b; wait 1".split(";"):
+        fleet.apply(step)
+    process = fleet._processes["b"]
+    assert "outage" in [trouble.cause for trouble in process.troubles()]
+    fleet.forget("a", "c")
+    fleet.wait(5)
+    assert process.troubles() == [] and process.in_dns("db") == {}

@@ -68,7 +68,7 @@ class Adoption(Component):
         self._memberlist.remove_others(now, out)  # Handlers learn of this as a failure, not only as a reap.
         self._roster.remove_others(now, out)
         for entry in tuple(self._roster.departures):
-            self._roster.departures.remove(entry.name)
+            self._roster.remove_departure(entry.name)
             self._snapshot.forget(entry.name)
         self._snapshot.reset_horizon()
         self._events.cancel_resume()
