@@ -123,3 +123,10 @@ def test_failures_in_lists_hide_no_plain_service_and_only_those_of_which_there_w
 def test_a_tag_is_refused_if_it_would_not_arrive_as_it_is(new):
     with pytest.raises(CommandError):
         validate_change({}, new, {})
+
+
+def test_tags_that_fit_only_during_a_drain_are_accepted_as_in_version_0_2():
+    tags = {"service:a": "80:down:planned maintenance until monday morning at nine", "drain": "yes", "x": "x" * 445}
+    managed = {"service:web": "80"}
+    validate_change({}, tags, managed)
+    assert not lacks_room(tags, managed) and lacks_room(tags | {"x": "x" * 446}, managed)
