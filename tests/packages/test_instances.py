@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import ExitStack, suppress
 from http.client import HTTPException
 from pathlib import Path
 
 from tests.packages.guides import follow
-from tests.packages.website import STOPPED_S, TEST_RATE, UNFORGIVING, WITHIN_S
+from tests.packages.website import TEST_RATE, UNFORGIVING, WITHIN_S
 from tests.soak.balancing import REQUEST_TIMEOUT_S, Load, request
 from tests.support.pages import block_of
 from tests.support.processes import wait_until
@@ -65,7 +64,8 @@ def test_restarts_in_turn_and_a_switch_to_green_lose_no_request_and_send_no_aler
         for heading in ("Restart them in turn", "Switch from blue to green"):
             follow("services.md", {"web1": web1}, ipv6=False, heading=heading)
         wait_for_servers(balancers, {"3"})
-        time.sleep(STOPPED_S)
+        wanted = {load: len(load.responses) + 2 * TEST_RATE for load in loads}
+        wait_until(lambda: all(len(load.responses) >= wanted[load] for load in loads), "further responses", WITHIN_S)
     assert [load.failures for load in loads] == [[], [], []]
     assert all({name for _, _, name in load.responses} == {"1", "2", "3"} for load in loads)
     # An alert about the maintenance would precede this one.

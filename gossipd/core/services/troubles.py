@@ -6,11 +6,11 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from itertools import chain
 from typing import NamedTuple
 
-from gossipd.core.serf.tags import decode_tags
+from gossipd.core.serf.tags import has_full_drain
 from gossipd.core.swim.table import Member
 from gossipd.model.advice import Advice, advise, command, shell_word
 from gossipd.model.services.catalog import Catalog, Instance, SimilarInstances
-from gossipd.model.services.tags import DRAIN_ALL, YES, ServiceState, describe_reason
+from gossipd.model.services.tags import ServiceState, describe_reason
 from gossipd.model.troubles import Reason, Trouble, TroubleCause, first_few
 
 TROUBLES_MAX = 32
@@ -149,7 +149,7 @@ def _describe(
             remedy = f"start gossipd on {name}"
         return reason, advise(f"{remedy}; if it is gone for good, run:", command(f"gossipctl forget {name}"))
     if instance.state is ServiceState.DRAINED and instance.member.status == "alive":
-        which = "" if decode_tags(instance.member.meta).get(DRAIN_ALL) == YES else f" {service}"
+        which = "" if has_full_drain(instance.member.meta) else f" {service}"
         return Reason(f"{service} is drained"), advise(run_there, command(f"gossipctl undrain{which}"))
     if instance.member.status == "failed":
         reason = Reason(f"{service} is down: its member has failed", f"{service} is down: these members have failed")

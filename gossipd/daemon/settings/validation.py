@@ -46,7 +46,7 @@ def services_without_room(config: Config, tags: Mapping[str, str]) -> str:
     fitting = bisect_left(range(min(total, META_MAX) + 1), True, key=lacks_room) - 1
     if not 0 <= fitting < total:
         return ""
-    ids = {(one.service, one.place): one.id for one in announced_instances(config.managed_tags())}
+    ids = {one.key: one.id for one in announced_instances(config.managed_tags())}
     rest = first_few([ids[service.key] for service in config.services[fitting:]], NAMED_MAX)
     return f"this node's tags have room for {fitting} of {total} services, and none for {rest}"
 
