@@ -92,3 +92,8 @@ def test_an_all_clear_lists_no_outage_of_its_own_as_open(history, seed):
 def test_a_lone_member_also_names_one_that_is_overdue_after_a_reboot(preparation):
     mails = mails_of(f"updates; {START}{preparation} reboot a; wait 3; cut b; wait 150")
     assert [mail["groups"][0]["members"] for mail in mails[:-1]] == [["b"], ["a", "b"]]
+
+
+def test_the_end_of_an_outage_names_the_instance_of_the_same_member_that_is_still_down():
+    mails = mails_of("new a b c; leave c; wait 60; new c; second c steady; service c; wait 35")
+    assert fnmatch(mails[1]["summary"], "All clear: db is available; db is up on c; still open: c: db@80 is down*")
