@@ -82,6 +82,7 @@ def test_the_start_of_a_service_is_no_failure_even_before_another_instance_is_kn
     [
         ("new a b; wait 5; stop a; service b; start a; wait 90; service a; service a; flap a 6 50 20", 100220),
         ("new a b c; service a; skip 25; wait 3; service b; wait 70; service b; wait 45; service b; wait 45", 200228),
+        ("new a b c; kill c; service b; service a; wait 45; cut b; wait 70; start b; wait 45", 1),
     ],
 )
 def test_an_all_clear_lists_no_outage_of_its_own_as_open(history, seed):
@@ -97,3 +98,13 @@ def test_a_lone_member_also_names_one_that_is_overdue_after_a_reboot(preparation
 def test_the_end_of_an_outage_names_the_instance_of_the_same_member_that_is_still_down():
     mails = mails_of("new a b c; leave c; wait 60; new c; second c steady; service c; wait 35")
     assert fnmatch(mails[1]["summary"], "All clear: db is available; db is up on c; still open: c: db@80 is down*")
+
+
+def test_a_member_leaves_the_news_of_its_own_return_to_others():
+    history = "new a b; wait 60; new c d e f; mail a; service b; cut b; wait 90; start b; wait 12; service b; wait 8"
+    check_alerts(f"{history}; cut b; wait 90", 800298)
+
+
+def test_a_member_waits_for_a_new_turn_when_another_has_recorded_its_news():
+    mails = mails_of("updates; new a b c d e f g h i j k; service g; wait 180; service f; wait 50", 800561)
+    assert sum(mail["summary"].startswith("Trouble: f, g") for mail in mails) == 1

@@ -135,6 +135,8 @@ class Alerter:
         """Note since when there has been work. Without any, forget the earlier attempts."""
         # The time that this node has waited with one trouble does not count towards its turn for a later one.
         began = min((seen.since for seen in self.outbox.due), default=inf)
+        if self._due_since < began == inf:
+            self._work_since = inf
         self._due_since = max(min(self._due_since, now), began + self.outbox.after_s)
         if self.outbox.has_work():
             self._work_since = min(self._work_since, now)
@@ -193,7 +195,9 @@ class Alerter:
         if self._survey.lost:
             return 0.0
         rank = self._keepers.rank()
-        is_last_resort = rank >= KEEPERS or (self._survey.own_troubles and len(self._keepers.live_names()) > 1)
+        # If a member died while it told of its own return, the others would take its loss for known.
+        is_in_trouble = self._survey.own_troubles or (not self.outbox.due and self.outbox.is_reported_lost())
+        is_last_resort = rank >= KEEPERS or (is_in_trouble and len(self._keepers.live_names()) > 1)
         return TURN_S * (rank + KEEPERS if is_last_resort else rank)
 
     def _defers(self, now: float) -> bool:

@@ -82,10 +82,15 @@ class Outbox:
         parts = (one for message in self._messages for one in (message.incident, *message.drafts))
         return self._is_witness([*self._revised, *parts])
 
+    def is_reported_lost(self) -> bool:
+        """Return True if the last word about this node is that it does not respond."""
+        topic = Topic(self._name, LOST)
+        return any(fact.topic == topic for one in self._ledger.told for fact in one.uncleared)
+
     def is_changing(self) -> bool:
         """Return True if a topic waits for its alert, or for its end."""
         ending = (seen.is_recorded and seen.episodes.ended is not None for seen in self._survey.sightings)
-        return bool(self._pending) or any(ending)
+        return bool(self._pending or self._ledger.drafts) or any(ending)
 
     def members_to_test(self) -> list[str]:
         """Return the members whose recovery should be verified before the next report."""
