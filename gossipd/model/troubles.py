@@ -118,6 +118,7 @@ class TroubleCause(StrEnum):
     SERVICE = "service", Traits(concerns_service=True, is_logged=False, common_reason="{service} is down")
     SETTINGS = "settings", Traits(is_local_fault=True)
     SLOW = "slow", Traits(may_be_load=True, common_reason="round trips take longer than the probe timeout")
+    SOURCE = "source", Traits(is_local_fault=True)
     SPLIT = "split", Traits(may_be_gone=True, is_logged=False, common_reason=_MACHINES_DOWN)
     STARTING = "starting", Traits(is_searching=True, is_logged=False)
     STRANGER = "stranger", Traits(is_harmless=True)

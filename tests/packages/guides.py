@@ -31,6 +31,7 @@ VARIES = {
     r"\bfor (\d+[dhms])+": "for a while",
     r"\[\d+\]": "[PID]",
     r"\d\d:\d\d:\d\d": "TIME",
+    r"(?<=\d):[3-6]\d{4}\b": ":DYNAMIC_PORT",
     r"up .*load average.*": "LOAD",
     "declared dead by .*": "WHY",
     "gossipctl: run this on .*": "",

@@ -22,7 +22,7 @@ def sync(fd):
     fsync(fd)
 os.fsync = sync
 time.time = lambda: now() - os.path.getsize("{directory}/late") / 1000
-import gossipd.daemon.system.boot as boot
+import gossipd.base.boot as boot
 if os.path.exists("{directory}/boot"):
     boot.booted_at = time.time
 del sys.argv[1:3]

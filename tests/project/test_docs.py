@@ -18,7 +18,7 @@ from tests.support.paths import ROOT
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "tests/bench/README.md"]
 NOT_GUIDES = {"architecture", "compatibility", "from-serf", "json", "performance", "python-client", "style"}
 GUIDE_WORDS_MAX = 1200
-ALL_GUIDES_WORDS_MAX = 15_500
+ALL_GUIDES_WORDS_MAX = 16_100
 FIRST_SCREEN_LINES = 30
 
 

@@ -27,6 +27,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "model": ("errors", "base.text"),
     "core": ("errors", "base.text", "re2", "model"),
     "config": ("errors", "base", "model", "core"),
+    "containers": ("errors", "base", "files", "model", "config"),
     "client": ("errors", "base", "files", "re2", "model"),
     "render": ("errors", "base", "files", "model", "client"),
     "daemon": ("errors", "base", "files", "re2", "model", "core", "config"),

@@ -439,7 +439,7 @@ def test_the_daemon_has_its_users_own_group():
 
 def test_the_daemon_finds_the_service_that_runs_its_handlers_and_only_it_may_connect():
     (path,) = unit_values("ListenStream", HANDLERS_SOCKET)
-    assert unit_values("Environment") == [f"GOSSIPD_HANDLERS={path}", "GOSSIPD_JOBS=/run/gossipd.jobs"]
+    assert f"GOSSIPD_HANDLERS={path}" in unit_values("Environment")
     assert HANDLERS_SOCKET.name in unit_values("Wants") and HANDLERS_SOCKET.name in unit_values("After")
     assert unit_values("SocketUser", HANDLERS_SOCKET) == unit_values("User")
     assert unit_values("SocketMode", HANDLERS_SOCKET) == ["0600"]

@@ -83,7 +83,8 @@ LINES = {"haproxy": ("balance roundrobin", "$name $addr:80 check"), "nginx": ("^
 class Load:
     """Sends HTTP requests at a steady rate, each on a new connection, while it is used as a context manager."""
 
-    def __init__(self, client: Namespace, host: str, rate: float = RATE) -> None:
+    def __init__(self, client: Namespace, host: str, rate: float = RATE, site: str = "") -> None:
+        self._site = site
         self._client = client
         self._host = host
         self._pause_s = CLIENTS / rate
@@ -116,18 +117,18 @@ class Load:
                 if begun - wake_at > BUSY_S:
                     self.machine_was_busy = True
                 try:
-                    server = request(self._host, REQUEST_TIMEOUT_S)
+                    server = request(self._host, REQUEST_TIMEOUT_S, self._site)
                     self.responses.append((time.monotonic(), time.monotonic() - begun, server))
                 except (OSError, HTTPException) as error:
                     self.failures.append((begun - self._begun, str(error) or type(error).__name__))
                 due = max(due + self._pause_s, begun)
 
 
-def request(host: str, timeout_s: float) -> str:
+def request(host: str, timeout_s: float, site: str = "") -> str:
     """Send one HTTP request, and return the name of the server that responds. Raises OSError or HTTPException."""
     connection = HTTPConnection(host, 80, timeout=timeout_s)
     try:
-        connection.request("GET", "/", headers={"Connection": "close"})
+        connection.request("GET", "/", headers={"Connection": "close"} | ({"Host": site} if site else {}))
         response = connection.getresponse()
         if response.status != 200:
             raise HTTPException(f"status {response.status}")

@@ -14,7 +14,7 @@ MEMBERS_MAX = 500  # The failures of so many members are counted. The one that h
 
 
 class Recurrence:
-    """Counts the failures of each instance. A drain, a departure or a start of its check begins the count anew."""
+    """Counts each instance's failures. A drain, a departure or a start without a failure begins the count anew."""
 
     def __init__(self, long_s: float) -> None:
         """A failure of `long_s` is too long for a deploy."""
@@ -29,7 +29,8 @@ class Recurrence:
             episodes = earlier.get(said.id)
             if episodes and episodes.is_forgotten(now):
                 episodes = None
-            if said.state is ServiceState.DOWN and said.reason != STARTING:
+            is_failing = episodes and episodes.ended is None  # A container starts again after each crash.
+            if said.state is ServiceState.DOWN and (said.reason != STARTING or is_failing):
                 current[said.id] = episodes or Episodes(now, now)
                 current[said.id].resume(now)
             elif said.state is ServiceState.UP and episodes:

@@ -1,4 +1,4 @@
-"""The subsystem that checks this machine's services. Its code is imported when the first service is configured."""
+"""The subsystem that announces and checks this machine's services. The checker is imported for the first one."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import os
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
+from gossipd.base.boot import booted_at
 from gossipd.config.schema import Config
 from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.tags import decode_tags
@@ -15,8 +17,8 @@ from gossipd.core.services.troubles import Explanation
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.launch.launcher import Launcher
 from gossipd.daemon.net.sockets import Connect
+from gossipd.daemon.services.sources import Sources
 from gossipd.daemon.settings.settings import Settings
-from gossipd.daemon.system.boot import booted_at
 from gossipd.daemon.system.threads import import_in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.model.services.tags import with_states_from
@@ -26,24 +28,43 @@ if TYPE_CHECKING:
 
 
 class CheckSupervisor:
-    """Starts the checker if the settings have services, at the start or after a reload."""
+    """Combines the services of the settings and of the sources, and starts the checker once there are any."""
 
-    def __init__(self, engine: Engine, settings: Settings, connect: Connect, launcher: Launcher, tasks: Tasks) -> None:
+    def __init__(
+        self, engine: Engine, settings: Settings, sources: Sources, connect: Connect, launcher: Launcher, tasks: Tasks
+    ) -> None:
         self._engine = engine
         self._settings = settings
+        self._sources = sources
         self._connect = connect
         self._launcher = launcher
         self._tasks = tasks
         self._has_started = False
         self._checker: Checker | None = None
 
-    def update(self) -> None:
-        """Check the services of the settings that are in effect."""
+    def start(self) -> None:
+        self.update()
+        if self._sources.directory:
+            engine = self._engine
+            self._tasks.start_loop(self._sources.follow, engine, self.update)
+            self._tasks.start_loop(self._sources.save_changes, engine.faults)
+            engine.faults.add_poll(lambda: self._sources.report(engine.faults, engine.clock()))
+
+    def update(self) -> list[str]:
+        """Announce the current services and `once` handlers, and check the former. Return why any are left out."""
+        serf = self._engine.node.serf
+        local_node = serf.local_node
+        config = self._sources.added_to(self._settings.config, local_node.tags, local_node.published_tags)
+        managed = config.managed_tags()
+        if with_states_from(managed, local_node.managed_tags) != local_node.managed_tags:
+            serf.blobs.pin(config.labels_blob())
+            self._engine.run_in_core(partial(local_node.replace_managed_tags, managed))
         if self._checker:
-            self._checker.replace(self._settings.config.services)
-        elif self._settings.config.services and not self._has_started:
+            self._checker.replace(config.services)
+        elif config.services and not self._has_started:
             self._has_started = True
             self._tasks.start_loop(self._run)
+        return [fault.reason for fault in self._sources.refusals()]
 
     def explanations(self) -> Mapping[str, Explanation]:
         """Return what the checks have found about each instance that is down, by ID."""

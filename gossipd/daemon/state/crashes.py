@@ -16,11 +16,11 @@ from contextlib import suppress
 
 import trio
 
+from gossipd.base.boot import booted_at
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import RECURRENCE_WINDOW_S, RECURRENCES_KEPT, Fault, quiet_time_s
 from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
-from gossipd.daemon.system.boot import booted_at
 from gossipd.daemon.system.threads import in_thread
 from gossipd.model.advice import advise, command
 from gossipd.model.troubles import TroubleCause

@@ -6,7 +6,7 @@ are drained. While that needs the administrator's attention, the damaged file st
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from gossipd.config.schema import Config
@@ -17,6 +17,8 @@ from gossipd.model.advice import advise, command
 from gossipd.model.services.tags import (
     DRAIN_ALL,
     LABELS_TAG,
+    SERVICE_PREFIX,
+    TAGS_PREFIX,
     YES,
     ServiceState,
     announced_instances,
@@ -34,14 +36,15 @@ class EarlierRun(NamedTuple):
     has_happened: bool = False
     tags: Mapping[str, str] | None = None  # The node published these last. None means that they are unknown.
     key_fingerprint: str = ""  # The node encrypted with this key.
+    listed: Collection[str] = ()  # These services have come from `sources.directory`.
 
     @classmethod
-    def of(cls, restored: RestoredState, name: str) -> EarlierRun:
+    def of(cls, restored: RestoredState, name: str, listed: Collection[str] = ()) -> EarlierRun:
         meta = restored.tags.get(name)
         # A line with damage of its own yields no tags.
         tags = decode_tags(meta) if meta else None
         has_happened = restored.is_damaged or restored.node is not None
-        return cls(has_happened, (tags or None) if restored.is_damaged else tags, restored.key_fingerprint)
+        return cls(has_happened, (tags or None) if restored.is_damaged else tags, restored.key_fingerprint, listed)
 
 
 def changed_by_clients(published: Mapping[str, str], configured: Mapping[str, str]) -> list[str]:
@@ -56,11 +59,17 @@ def is_drained(tags: Mapping[str, str]) -> bool:
 
 
 def recover_tags(
-    config: Config, path: str, copy: Mapping[str, str] | None, is_blank: bool, damage: str = "was damaged"
+    config: Config,
+    path: str,
+    copy: Mapping[str, str] | None,
+    is_blank: bool,
+    damage: str = "was damaged",
+    listed: Collection[str] = (),
 ) -> tuple[dict[str, str], Fault | None]:
     """Return the tags that replace those of the damaged file at `path`, and its fault unless it can just be rewritten.
 
     `copy` has the tags from the snapshot. A file that `is_blank` has no text that the administrator might want to keep.
+    The `listed` services have come from sources, which may not have been written yet after a boot.
     """
     configured = config.serf_config().tags
     managed = config.managed_tags()
@@ -69,13 +78,16 @@ def recover_tags(
         tags.pop(LABELS_TAG, None)  # The labels may have left the settings, and could then never be fetched.
         # A drain changes the published value of a service's tag, which must not outlast the drain.
         tags |= service_tags(one.with_reason("") for one in announced_instances(copy) if has_drain(copy, one.service))
+        for name in listed:
+            tags.pop(SERVICE_PREFIX + name, None)
+            tags.pop(TAGS_PREFIX + name, None)
         outcome = "the tags were restored from the snapshot"
     else:
         tags = dict(configured)
-        if any(announcements(tags | managed)):
+        if listed or any(announcements(tags | managed)):
             tags[DRAIN_ALL] = YES
         outcome = "the tags that clients had set are lost"
-    if is_drained(tags | managed):
+    if is_drained(tags | managed) or any(has_drain(tags, name) for name in listed):
         outcome += ", and services stay drained"
         advice = advise("if the tags are right and this machine should get traffic, run:", command("gossipctl undrain"))
     elif copy is not None and is_blank:

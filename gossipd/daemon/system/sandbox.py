@@ -36,6 +36,7 @@ def sandbox_warnings(config: Config, files: Iterable[str]) -> Iterator[str]:
         config.node.tags_file,
         config.snapshot.path,
         config.rpc.socket,
+        config.sources.directory,
         *(service.ca_file for service in config.services),
         *programs,
     ]

@@ -264,7 +264,7 @@ def test_the_address_in_the_snapshot_is_preferred_while_it_leads_to_the_members(
 
 
 def a_node(config: Config, bound=ANY, advertised=BEST, restored=None):
-    return app.make_node(config, bound, advertised, restored, StateStore(config, False))
+    return app.make_node(config, bound, advertised, restored, StateStore(config, False), app.Sources(config, "", 0.0))
 
 
 @pytest.mark.parametrize(

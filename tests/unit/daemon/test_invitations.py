@@ -12,6 +12,7 @@ import pytest
 import trio
 import trio.testing
 
+from gossipd.base.boot import suspended_s
 from gossipd.config.schema import Config, ExplicitValue
 from gossipd.config.sections import DiscoverySection, EncryptionSection, JoinSection
 from gossipd.config.source import SideFileSource
@@ -33,7 +34,6 @@ from gossipd.daemon.invitations import (
     parse_inviter_address,
 )
 from gossipd.daemon.state.snapshot import SnapshotWriter
-from gossipd.daemon.system.boot import suspended_s
 from gossipd.errors import CommandError
 from tests.support.commands import outcome_of
 from tests.support.memory import MemoryNetwork
@@ -695,7 +695,7 @@ async def test_the_failure_of_each_address_in_the_line_is_reported():
 
 def test_the_time_in_suspension_is_what_the_monotonic_clock_has_missed(monkeypatch):
     clocks = SimpleNamespace(CLOCK_BOOTTIME="boot", clock_gettime={"boot": 100.0}.get, monotonic=lambda: 70.0)
-    monkeypatch.setattr("gossipd.daemon.system.boot.time", clocks)
+    monkeypatch.setattr("gossipd.base.boot.time", clocks)
     assert suspended_s() == 30.0
 
 

@@ -13,6 +13,7 @@ from random import Random
 import pytest
 import trio
 
+from gossipd.base import boot
 from gossipd.config.schema import Config
 from gossipd.config.services import Service
 from gossipd.core.commands import SetTags
@@ -27,7 +28,6 @@ from gossipd.daemon.services.checker import FAULT_AFTER_S, RETRY_S, START_S, UNI
 from gossipd.daemon.services.supervisor import initial_managed_tags
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.daemon.settings.warnings import check_warnings
-from gossipd.daemon.system import boot
 from gossipd.daemon.tasks import open_tasks
 from tests.support.fakenode import a_swim_config
 from tests.support.memory import MemoryNetwork

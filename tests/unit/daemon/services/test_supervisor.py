@@ -8,6 +8,7 @@ import trio
 
 from gossipd.config.schema import Config
 from gossipd.daemon.services import supervisor
+from gossipd.daemon.services.sources import Sources
 from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.tasks import open_tasks
 from tests.support.virtual import in_virtual_time
@@ -22,7 +23,7 @@ async def test_checks_begin_with_the_first_service_follow_reloads_and_end_with_t
     engine = machine.engine
     engine.start()
     async with open_tasks(engine.guard) as tasks:
-        checks = supervisor.CheckSupervisor(engine, settings, machine.connect, None, tasks)
+        checks = supervisor.CheckSupervisor(engine, settings, Sources(Config(), "", 0.0), machine.connect, None, tasks)
 
         def reload(*services):
             settings.replace(Config(services=services), Config(services=services))

@@ -41,7 +41,7 @@ def a_reloader(read, tasks=None, engine=None, tags=dict, confirm=trio.lowlevel.c
     backend = a_backend(engine)
     settings = Settings(Config(), tags)
     reloader = Reloader(
-        update_checks=lambda: None,
+        update_checks=list,
         settings=settings,
         read=read,
         restart_only=NEEDS_RESTART,
@@ -287,7 +287,7 @@ async def test_a_reload_disturbs_only_the_subsystems_whose_settings_have_changed
         dispatcher=SimpleNamespace(
             run_members_handlers=lambda: updates.append("members"), confirm_handlers=confirm_handlers
         ),
-        update_checks=lambda: updates.append("checks"),
+        update_checks=lambda: updates.append("checks") or [],
         set_permissions=lambda permissions: updates.append("permissions"),
         tasks=None,
     )
@@ -298,16 +298,11 @@ async def test_a_reload_disturbs_only_the_subsystems_whose_settings_have_changed
 
 
 @in_virtual_time
-async def test_a_new_service_is_announced_and_listed_as_applied(monkeypatch):
+async def test_a_new_service_is_listed_as_applied(monkeypatch):
     monkeypatch.setattr(reload, "in_thread", call_without_thread)
     engine, latest = an_engine(), Config(services=(Service("web", 80, labels=("a",)),))
-    managed, pinned = {}, []
-    engine.node.serf.blobs = SimpleNamespace(pin=pinned.append)
-    engine.node.serf.local_node = SimpleNamespace(
-        tags={}, managed_tags=managed, replace_managed_tags=lambda tags, now, out: managed.update(tags)
-    )
+    engine.node.serf.local_node = SimpleNamespace(tags={}, managed_tags={})
     assert (await a_reloader(lambda: latest, engine=engine)[0].reload()).applied == ["service"]
-    assert [*managed] == ["service:web", "blob:services"] and pinned == [latest.labels_blob()]
 
 
 @in_virtual_time

@@ -1,0 +1,130 @@
+"""gossipd-containers: keeps a file with the labelled containers of Docker or Podman current, for the daemon.
+
+The engine's socket means root. This is therefore a process of its own, with no input from the daemon or the network.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import signal
+import sys
+import time
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from math import inf
+from queue import Empty, Queue
+from threading import Thread
+
+from gossipd import __version__
+from gossipd.base.boot import booted_at
+from gossipd.base.text import printable
+from gossipd.config.service_lists import read_list
+from gossipd.config.source import read_json
+from gossipd.containers.engine import Engine, EngineError, Json
+from gossipd.containers.listing import listing
+from gossipd.errors import ConfigError
+from gossipd.files.writer import remove_file, write_file
+
+RELIST_S = 5.0
+RETRY_S = 1.0
+SETTLE_S = 0.3  # An engine's answers may lag behind its events, so it is asked again after this time.
+PAUSE_S = 0.05  # Events that arrive within this time cause one request.
+REFRESH_S = 15.0  # An unchanged file is written this often, which shows the daemon that this program works.
+STALE_AFTER = "1m"
+EVENTS_MAX = 1000  # While this many events wait, no further ones are read.
+FILE_MODE = 0o644
+
+
+class Output:
+    """The file. While the engine does not answer, it keeps its services, because containers may outlive the engine."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._services: list[Json] = []
+        self._problems: list[str] = []
+        self._written_at = -inf
+        with suppress(OSError, ConfigError, ValueError):
+            document = read_json(path)
+            if read_list(document).services and os.stat(path).st_mtime > booted_at():
+                self._services = document["services"]
+
+    def update(self, engine: Engine, changed: Collection[str], now: float) -> bool:
+        """List the containers, and return True if the engine has answered. Raises OSError."""
+        try:
+            self._write(*listing(engine.containers(changed, now), self._services), now)
+        except EngineError as error:
+            self._write(
+                self._services, [f"cannot list the containers at {engine.path}: {error}; check the engine"], now
+            )
+            return False
+        return True
+
+    def _write(self, services: list[Json], problems: list[str], now: float) -> None:
+        is_unchanged = (services, problems) == (self._services, self._problems)
+        if is_unchanged and now < self._written_at + REFRESH_S and os.path.exists(self._path):
+            return
+        text = json.dumps({"services": services, "problems": problems, "stale_after": STALE_AFTER}, indent=1)
+        write_file(self._path, f"{text}\n".encode(), FILE_MODE)
+        for problem in problems:
+            if problem not in self._problems:
+                _say(problem)
+        self._services = services
+        self._problems = problems
+        self._written_at = now
+
+
+def follow(engine: Engine, output: Output) -> None:
+    """Update the file after each event, and every RELIST_S. Raises OSError."""
+    events = Queue[str](EVENTS_MAX)
+    Thread(target=_forward_events, args=(engine, events), daemon=True).start()
+    changed: set[str] = set()
+    settling: set[str] = set()
+    while True:
+        pause_s = RELIST_S if output.update(engine, changed | settling, time.monotonic()) else RETRY_S
+        settling = changed
+        changed = set()
+        with suppress(Empty):
+            changed.add(events.get(timeout=SETTLE_S if settling else pause_s))
+            time.sleep(PAUSE_S)
+            changed.update(events.get() for _ in range(events.qsize()))
+
+
+def _forward_events(engine: Engine, events: Queue[str]) -> None:
+    while True:
+        with suppress(EngineError):  # The next list reports it.
+            for id in engine.changes():
+                events.put(id)
+        time.sleep(RETRY_S)
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run until a signal arrives. As with the daemon, SIGINT means a stop, and SIGTERM a restart."""
+    parser = argparse.ArgumentParser(
+        prog="gossipd-containers", description="List the containers that have the label gossipd.service, for gossipd."
+    )
+    parser.add_argument("--socket", required=True, metavar="PATH", help="the unix socket of Docker or Podman")
+    parser.add_argument("--output", required=True, metavar="FILE", help="a file NAME.json in sources.directory")
+    parser.add_argument("--version", action="version", version=f"%(prog)s {__version__}")
+    options = parser.parse_args(argv)
+    path = options.socket.removeprefix("unix://")
+    if "://" in path or not path:
+        parser.error("--socket needs the path of a unix socket, such as /run/docker.sock")
+    if not options.output.endswith(".json"):
+        _say("warning: gossipd reads only files whose names end in .json")
+    os.umask(0o022)
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(0))
+    try:
+        with suppress(KeyboardInterrupt):
+            follow(Engine(path), Output(options.output))
+        remove_file(options.output)
+    except OSError as error:
+        _say(f"cannot write {options.output}: {error.strerror}")
+        return 1
+    return 0
+
+
+def _say(text: str) -> None:
+    print(f"gossipd-containers: {printable(text)}", file=sys.stderr, flush=True)

@@ -1,0 +1,164 @@
+"""Follows the lists of services that other programs write into `sources.directory`, and reports their troubles.
+
+A record next to the snapshot has what a restart would lose: the last valid list of each invalid file, and the names of
+the services that have come from lists. With those, a damaged tags file is restored from the snapshot without them.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from shlex import quote
+
+import trio
+
+from gossipd.base.text import format_duration, printable
+from gossipd.config.schema import Config
+from gossipd.config.service_lists import read_list
+from gossipd.config.services import Service
+from gossipd.config.source import TEXT_BYTES_MAX
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.health.faults import Fault, Faults
+from gossipd.daemon.services.admission import Admission, admit
+from gossipd.daemon.services.source_files import FILES_MAX, SourceFile, scan
+from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
+from gossipd.daemon.state.write_faults import write_fault
+from gossipd.daemon.system.threads import in_thread
+from gossipd.model.advice import Advice, advise, command
+from gossipd.model.services.tags import SERVICE_PREFIX, announced_instances, instance_id
+from gossipd.model.troubles import TroubleCause, first_few
+
+RECORD_SUFFIX = ".sources"  # The record's path is that of the snapshot, with this suffix.
+POLL_S = 0.2
+SLOW_POLL_S = 1.0  # This applies while the directory is empty, or the cluster has used up its budget of updates.
+SCAN_TIME_MAX_S = 10.0
+SAVE_RETRY_S = 1.0
+NAMES_MAX = 256  # The record has this many of the most recent names.
+
+log = logging.getLogger("gossipd.services")
+
+
+class Sources:
+    """The lists as they were last read, and which of their services are announced."""
+
+    def __init__(self, config: Config, snapshot_path: str, now: float) -> None:
+        """Read the record and the directory. This blocks."""
+        self.directory = config.sources.directory or os.environ.get("GOSSIPD_SOURCES", "")
+        self._record_path = snapshot_path and snapshot_path + RECORD_SUFFIX
+        self.names, kept = self._read_record()
+        self._saved = self._record(kept)
+        self._scan = scan(self.directory, kept, now)
+        self._admission = Admission(config, [], [])
+        self._tags: Mapping[str, str] = {}  # Those of the last admission.
+        self._reported: list[Fault] = []
+        self._changed = trio.Event()
+
+    def _listed(self) -> list[Service]:
+        return [service for file in self._scan.files.values() for service in file.content.services]
+
+    def added_to(self, config: Config, tags: Mapping[str, str], published: Mapping[str, str]) -> Config:
+        """Return `config` with the listed services that fit beside `tags`. Those that are `published` go first."""
+        self._tags = tags
+        announced = {one.key for one in announced_instances(published)}
+        self._admission = admit(config, tags, self._listed(), announced, self._admission.config.services)
+        added = [one.name for one in self._admission.config.services[len(config.services) :]]
+        earlier = [name for name in self.names if SERVICE_PREFIX + name not in tags]
+        self.names = [*dict.fromkeys(added + earlier)][:NAMES_MAX] if set(added) - set(earlier) else earlier
+        self._changed.set()
+        return self._admission.config
+
+    async def follow(self, engine: Engine, apply: Callable[[], object]) -> None:
+        """Call `apply` whenever the lists or the node's own tags have changed, until cancelled."""
+        hangs = _fault(f"reading {self.directory} does not finish", advise("check the disk or the file server"))
+        while True:
+            is_slow = not self._scan.files or engine.node.serf.update_rate.is_busy(engine.clock())
+            await trio.sleep(SLOW_POLL_S if is_slow else POLL_S)
+            previous = self._scan
+            listed = self._listed()
+            with engine.faults.unless_finished(hangs, SCAN_TIME_MAX_S), suppress(OSError):  # if no thread can start
+                self._scan = await in_thread(scan, self.directory, previous.files, engine.clock())
+            if self._scan != previous:
+                self._changed.set()
+            if self._listed() != listed or (self.names or listed) and engine.node.serf.local_node.tags != self._tags:
+                apply()
+
+    # Troubles
+
+    def report(self, faults: Faults, now: float) -> None:
+        current = [*self._file_faults(now), *self.refusals()]
+        for fault in set(self._reported).difference(current):
+            faults.clear(fault)
+        for fault in current:
+            faults.report(fault, fault)
+        self._reported = current
+
+    def _file_faults(self, now: float) -> Iterator[Fault]:
+        if self._scan.error:
+            yield _fault(self._scan.error, advise("run:", command(f"ls -la {quote(self.directory)}")))
+        for path, file in self._scan.files.items():
+            limit_s = file.content.stale_after_s
+            if file.error:
+                outcome = "its last valid list stays in effect" if file.document else "its services are not announced"
+                yield _fault(file.error, advise(outcome, "correct or remove the file"))
+            elif limit_s and now > file.changed_at + limit_s:
+                reason = f"{path} has not been refreshed for over {format_duration(limit_s)}, so it may be outdated"
+                yield _fault(reason, advise("start the program that writes it, or remove the file"))
+            for problem in file.content.problems:
+                yield _fault(problem, advise(f"this was reported in {printable(path)}"))
+
+    def refusals(self) -> Iterator[Fault]:
+        """Yield the faults about listed services that are not announced."""
+        if services := self._admission.clashing:
+            reason = f"cannot announce {_named(services)}: this node's settings or tags have a service of that name"
+            yield _fault(reason, advise("rename or remove one of the two"))
+        if services := self._admission.without_room:
+            reason = f"cannot announce {_named(services)}: this node's tags or labels have no more room"
+            yield _fault(
+                reason, advise("shorten names, or remove services or tags; see:", command("man gossipd-limits"))
+            )
+
+    # The record
+
+    def _record(self, files: Mapping[str, SourceFile]) -> dict[str, object]:
+        kept = {path: file.document for path, file in files.items() if file.error and file.document}
+        return {"names": self.names, "kept": kept}
+
+    def _read_record(self) -> tuple[list[str], dict[str, SourceFile]]:
+        try:
+            if data := read_small_file(self._record_path, FILES_MAX * TEXT_BYTES_MAX):
+                record = json.loads(data)
+                kept = {path: SourceFile(read_list(one), one, "not read") for path, one in record["kept"].items()}
+                return [*map(str, record["names"])], kept
+        except (OSError, ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
+            log.warning("%s: ignored: %s", self._record_path, error)
+        return [], {}
+
+    async def save_changes(self, faults: Faults) -> None:
+        """Keep the record current, until cancelled."""
+        while True:
+            self._changed = trio.Event()
+            record = self._record(self._scan.files)
+            if record == self._saved or not self._record_path:
+                faults.clear(self)
+                await self._changed.wait()
+                continue
+            try:
+                await in_thread(self._write_record, record)
+                self._saved = record
+            except OSError as error:
+                faults.report(self, write_fault(self._record_path, error))
+                await trio.sleep(SAVE_RETRY_S)
+
+    def _write_record(self, record: object) -> None:
+        replace_file(self._record_path, json.dumps(record).encode(), FILE_MODE)
+
+
+def _fault(reason: str, advice: Advice) -> Fault:
+    return Fault(TroubleCause.SOURCE, printable(reason), advice)
+
+
+def _named(services: list[Service]) -> str:
+    return first_few([f"{one.name} ({one.origin})" if one.origin else instance_id(*one.key) for one in services])

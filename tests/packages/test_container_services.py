@@ -1,0 +1,57 @@
+"""docs/containers.md on booted machines, with Podman, Compose and Traefik."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.packages import podman
+from tests.packages.guides import follow
+from tests.packages.test_instances import ALERTS
+from tests.packages.website import TEST_RATE, WITHIN_S
+from tests.soak.balancing import Load
+from tests.support.pages import block_of
+from tests.support.processes import wait_until
+from tests.support.require import need_catalog_program
+
+ROLLOUT = "cd /root; /usr/share/gossipd/examples/compose-rollout podman web"
+SITE = "www.example.com"
+
+
+def test_the_guide_loses_no_request_in_three_redeploys_and_only_a_crash_sends_an_alert(boot, installed):
+    web1, lb = boot("web1", "lb", layers=installed)
+
+    def read(heading):
+        follow("containers.md", {"web1": web1, "lb": lb}, ipv6=False, heading=heading)
+
+    lb.write("/etc/gossipd/api.toml", f"[api]\n{ALERTS}")
+    lb.run(web1.run("gossipctl invite").strip().splitlines()[-1])
+    lb.write("/etc/traefik/traefik.yml", block_of("traefik.md", "Start Traefik", "yaml"))
+    lb.copy(Path(need_catalog_program("traefik", "the guide to containers")), "/root")
+    lb.run("chmod +x /root/traefik && systemd-run /root/traefik")
+    podman.set_up(web1)
+    podman.build(web1, "0")
+    read("Announce a container")
+    read("Route to it")
+    with Load(lb.host, lb.host.host, TEST_RATE, SITE) as load:
+        for version in "123":
+            podman.build(web1, version)
+            read("Redeploy")
+        podman.build(web1, "broken", "echo no database; trap 'exit 0' TERM; busybox sleep 99 & wait")
+        status, text = web1.finish(f"{ROLLOUT} --timeout 2 --drain 0")
+        assert status == 1 and "no database" in text, text
+        web1.run("systemctl restart gossipd-containers@podman podman")
+        wanted = len(load.responses) + 2 * TEST_RATE
+        wait_until(lambda: len(load.responses) >= wanted, "further responses", WITHIN_S)
+    assert load.failures == []
+    assert [*dict.fromkeys(page for _, _, page in load.responses)] == [*"0123"]
+    assert web1.run("podman ps --all --format '{{.Names}}'").split() == ["shop-web-4"]
+
+    # An alert about the redeploys or the removal would precede that about the crash.
+    read("Stop it")
+    web1.run("podman --remote run -d --name db -p 5432 -l gossipd.service=db shop busybox false")
+    [alert] = lb.wait("grep . /root/alerts", WITHIN_S + 30).splitlines()
+    assert alert == "Trouble: db is unavailable; web1: db is down: it has exited; no instance is up"
+    web1.run("podman rm -f db; podman --remote run -d --name closed -l gossipd.service=closed shop")
+    lb.wait("gossipctl status | grep 'container closed is not announced: it publishes no TCP port'", WITHIN_S)
+    lb.wait("gossipctl services 2>&1 | grep 'there are no services'", WITHIN_S)
+    web1.run("systemctl stop gossipd-containers@podman && test ! -e /run/gossipd-sources/podman.json")

@@ -1,0 +1,159 @@
+"""gossipd-containers with a stand-in for Docker: its requests, its file and its signals."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+
+import pytest
+
+from gossipd.containers import main
+from gossipd.containers.engine import REINSPECT_S, RESPONSE_BYTES_MAX, Engine
+from gossipd.containers.main import REFRESH_S, Output
+from tests.support.container_engine import PROGRAM, StandInEngine, container
+from tests.support.processes import Lab, wait_until
+
+
+class Host:
+    def __init__(self, lab):
+        self.lab = lab
+        self.socket = str(lab.directory / "engine.sock")
+        self.file = lab.directory / "docker.json"
+        self.docker = lab.keep(StandInEngine(self.socket, container()))
+        self.restart()
+
+    def restart(self):
+        self.engine, self.output = Engine(self.socket), Output(str(self.file))
+
+    def update(self, now=0.0, changed=()):
+        self.docker.requests.clear()
+        self.output.update(self.engine, changed, now)
+        document = json.loads(self.file.read_text())
+        return [item["port"] for item in document["services"]], document["problems"]
+
+
+@pytest.fixture
+def host():
+    with Lab() as lab:
+        yield Host(lab)
+
+
+def test_a_container_is_inspected_only_after_a_change_or_a_minute(host):
+    def requests(*arguments):
+        assert host.update(*arguments) == ([32768], [])
+        return len(host.docker.requests)
+
+    assert [requests(), requests(REINSPECT_S - 1), requests(REINSPECT_S), requests(61, {"web-1"})] == [2, 1, 2, 2]
+
+
+@pytest.mark.parametrize("left", [{}, {"just removed": container(Status="dead")}])
+def test_a_lost_event_leaves_no_ghost(host, left):
+    host.update()
+    host.docker.containers = left
+    assert host.update() == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("response", "padding", "reason"),
+    [
+        (b"HTTP/1.1 500 \r\n\r\n[]", 0, "HTTP status 500"),
+        (b"HTTP/1.1 200 \r\n\r\n[1]", 0, "not that of Docker"),
+        (b"SSH-2.0\r\n", 0, "not that of Docker"),
+        (b"HTTP/1.1 200 \r\n\r\n[]", RESPONSE_BYTES_MAX, "larger than 16 MiB"),
+    ],
+)
+def test_without_the_engine_the_list_outlasts_a_restart_but_no_boot(host, response, padding, reason):
+    host.update()
+    host.docker.response = response + b" " * padding
+    host.restart()
+    ports, [problem] = host.update()
+    assert ports == [32768] and reason in problem
+    os.utime(host.file, (1, 1))
+    host.restart()
+    assert host.update() == ([], [problem])
+    host.docker.response = b""
+    assert host.update() == ([32768], [])
+
+
+def test_the_list_reveals_a_new_port_and_a_change_of_health(host):
+    host.update()
+    host.docker.change("lost", container(ports={80: 1}))
+    assert host.update() == ([1], [])
+    host.docker.change("lost", container(ports={80: 1}, Health={"Status": "unhealthy"}))
+    host.update()
+    assert '"held": "unhealthy"' in host.file.read_text()
+
+
+def test_a_container_that_cannot_be_inspected_affects_no_other(host):
+    host.update()
+    host.docker.damaged = {"web-1", "web-2"}
+    host.docker.change("start", container("web-2", ports={80: 2}))
+    host.docker.change("start", container("web-3", ports={80: 3}))
+    ports, [problem] = host.update(REINSPECT_S)
+    assert ports == [32768, 3] and problem.startswith("container web-2 is not announced: the engine cannot inspect")
+
+
+def test_an_unchanged_file_is_written_when_it_is_due_or_missing(host):
+    host.update()
+    os.utime(host.file, (1, 1))
+    host.update(REFRESH_S - 1)
+    assert host.file.stat().st_mtime == 1
+    host.update(REFRESH_S)
+    assert host.file.stat().st_mtime > 1
+    host.file.unlink()
+    assert host.update(REFRESH_S) == ([32768], [])
+
+
+def test_routine_events_and_those_of_other_containers_are_ignored(host):
+    healthy = container(Health={"Status": "healthy"})
+    host.docker.change("start", healthy)
+    host.update()
+    changes = host.engine.changes()
+    assert next(changes) == ""
+    host.docker.send("exec_start: true", healthy)
+    host.docker.send("health_status", healthy, HealthStatus="healthy")
+    host.docker.send("start", {"Id": "other", "Config": {"Labels": {}}})
+    host.docker.send("start", container("web-2"))
+    host.docker.send("health_status", healthy, HealthStatus="unhealthy")
+    assert [next(changes), next(changes)] == ["web-2", "web-1"]
+    changes.close()
+
+
+def test_an_address_that_is_no_unix_socket_is_refused():
+    with pytest.raises(SystemExit, match="2"):
+        main.main(["--socket", "tcp://127.0.0.1:2375", "--output", "a.json"])
+
+
+@pytest.mark.slow
+def test_a_daemon_follows_a_container_through_restarts_a_crash_and_its_removal(host):
+    lab = host.lab
+    settings = {"sources": {"directory": str(lab.directory)}, "snapshot": {"path": str(lab.directory / "snapshot")}}
+    agent = lab.gossipd("a", settings=settings)
+    port = lab.keep(socket.create_server((agent.host, 0))).getsockname()[1]
+    host.docker.change("start", container(ports={80: port}))
+    agent.start()
+
+    def start():
+        return lab.spawn("containers", [*PROGRAM, "--socket", f"unix://{host.socket}", "--output", str(host.file)])
+
+    def tag():
+        return agent.members()["a"].tags.get("service:web")
+
+    program = start()
+    wait_until(lambda: tag() == str(port), "the container is up")
+    program.terminate()
+    assert program.wait(30) == 0
+    agent.signal(signal.SIGTERM)
+    agent.wait_for_exit()
+    agent.start()
+    assert tag() == str(port)
+    program = start()
+    host.docker.change("die", container(Status="exited", ExitCode=1))
+    wait_until(lambda: tag() == f"{port}:down:exited", "the container is down")
+    assert "it has exited (container web-1); no instance is up" in agent.ctl("status")[1]
+    host.docker.change("destroy", container())
+    wait_until(lambda: tag() is None, "the service is gone")
+    program.send_signal(signal.SIGINT)
+    assert (program.wait(30), host.file.exists()) == (0, False)
