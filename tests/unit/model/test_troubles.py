@@ -42,7 +42,10 @@ def test_the_causes_are_those_that_the_documentation_promises():
     [
         ("is_harmless", {"alert", "drained", "left out", "restart", "stranger", "unreached seed"}),
         ("cuts_off", CUTS_OFF),
-        ("is_local_fault", {"check", "clock", "disk", "handler", "name", "resources", "settings", "subsystem"}),
+        (
+            "is_local_fault",
+            {"check", "clock", "disk", "handler", "name", "resources", "settings", "source", "subsystem"},
+        ),
         (
             "may_be_load",
             {"down", "loss", "overload", "packet size", "slow", "tcp", "udp here", "udp there", "unknown"}

@@ -52,6 +52,7 @@ LEVELS = {
     "split": (WARNING, WARNING),
     "starting": (WARNING, WARNING),
     "stranger": (OK, OK),
+    "source": (WARNING, WARNING),
     "subsystem": (WARNING, WARNING),
     "tcp": (WARNING, WARNING),
     "udp here": (WARNING, WARNING),
