@@ -82,6 +82,7 @@ def test_the_start_of_a_service_is_no_failure_even_before_another_instance_is_kn
     [
         ("new a b; wait 5; stop a; service b; start a; wait 90; service a; service a; flap a 6 50 20", 100220),
         ("new a b c; service a; skip 25; wait 3; service b; wait 70; service b; wait 45; service b; wait 45", 200228),
+        ("new a b; wait 5; service a; new c; wait 70; service a; wait 3; cut b; wait 8; service a; wait 35", 903414),
         ("new a b c; kill c; service b; service a; wait 45; cut b; wait 70; start b; wait 45", 1),
     ],
 )

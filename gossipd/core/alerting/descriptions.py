@@ -164,6 +164,9 @@ def _described(survey: Survey, group: TroubleGroup[Trouble], topics: list[Topic]
     lines = [with_observer(line, own) for line in group.own_reasons()]
     lines += [group.describe_outages(), *(_advice_line(advice, own) for advice in group.advice)]
     reported = Reported(group.cause, (*group.members,), (*services,), int(survey.wall_time_of(group.since)), reason)
+    has_ended = all(topic.aspect != OUTAGE for topic in topics) and all(map(survey.serving, services))
+    if group.cause == OUTAGE and has_ended:  # An instance between two failures has the words of the last one.
+        reported = reported.without_outage()
     if group.cause == TroubleCause.ISOLATED:  # These services may be unavailable.
         topics = topics + [Topic("", OUTAGE, name) for name in services[:LOST_MAX]]
     return Described(reported, [*filter(None, lines)], topics)

@@ -35,6 +35,10 @@ class Reported(NamedTuple):
         """The services that have no instance left because of these troubles."""
         return () if traits_of(self.cause).is_local_fault or self.cause == TroubleCause.SERVICE else self.services
 
+    def without_outage(self) -> Reported:
+        """Return the group of an outage as one about its instances alone."""
+        return self._replace(cause=TroubleCause.SERVICE, reason=self.reason.replace("; no instance is up", ""))
+
     def shortened(self) -> Reported:
         return self._replace(
             members=self.members[:NAMES_MAX],
