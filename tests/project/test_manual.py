@@ -43,7 +43,7 @@ def test_a_browser_shows_the_words_that_man_shows(path):
     if markdown.startswith("<!--"):
         source, copy = re.sub(r"^ +o ", "", in_man, flags=re.M), markdown  # mandoc's bullet is an o.
     else:
-        source, copy = re.sub(r"\]\([^)]*\)|\(7\)|^```\w+|^\|.*\n\| ?---", " ", markdown, flags=re.M), in_man
+        source, copy = re.sub(r"\]\([^)]*\)|\(\d\)|^```\w+|^\|.*\n\| ?---", " ", markdown, flags=re.M), in_man
     remaining = iter(re.findall("[a-z0-9]+", copy.lower()))
     assert [word for word in re.findall("[a-z0-9]+", source.lower()) if word not in remaining][:10] == []
 
