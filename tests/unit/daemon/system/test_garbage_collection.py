@@ -10,6 +10,7 @@ import pytest
 
 from gossipd.daemon.system.garbage import DEFERRED_MAX
 from tests.support.paths import ROOT
+from tests.support.require import need
 
 PROGRAM = """
 import gc, itertools, trio, trio.testing
@@ -35,8 +36,8 @@ trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
 """
 
 
-@pytest.mark.skipif(not gc.get_threshold()[2], reason="this Python's collector is incremental, and has no full runs")
 @pytest.mark.parametrize(("runs", "cpu_s", "expected"), [(20, 0, "0 1"), (20, 1, "0 0"), (DEFERRED_MAX + 3, 1, "1 1")])
 def test_a_full_run_waits_for_a_quiet_moment_but_not_forever(runs, cpu_s, expected):
+    need(gc.get_threshold()[2] > 0, "full garbage collections: the collector of this Python is incremental")
     program = PROGRAM.format(runs=runs, cpu_s=cpu_s)
     assert subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True).split() == expected.split()
