@@ -109,3 +109,10 @@ def test_a_member_leaves_the_news_of_its_own_return_to_others():
 def test_a_member_waits_for_a_new_turn_when_another_has_recorded_its_news():
     mails = mails_of("updates; new a b c d e f g h i j k; service g; wait 180; service f; wait 50", 800561)
     assert sum(mail["summary"].startswith("Trouble: f, g") for mail in mails) == 1
+
+
+def test_the_guess_of_a_lone_member_withdraws_no_alert_of_the_others():
+    history = "new a b; wait 5; reboot b; poweroff a; start b; wait 35; cut b; new c d; start a; wait 27"
+    check_alerts(f"{history}; mail *; wait 70", 901804)
+    history = "new a b c; wait 5; cut a; reboot c; wait 8; start a; leave b; wait 45; stop_daemon a"
+    check_alerts(f"{history}; mail *; reinstall c; wait 90", 903665)

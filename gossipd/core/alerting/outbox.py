@@ -226,7 +226,10 @@ class Outbox:
         needs_contact = means_loss(group.cause) or fact.topic.aspect in (LOST, OUTAGE)
         if not needs_contact or survey.lost or survey.sightings.is_shown(fact.topic):
             return False
-        if (cut := lost.get(fact.witness)) and cut.group.since - GAP_MAX_S <= group.since <= (cut.ended or inf):
+        cut = lost.get(fact.witness)
+        if cut and cut.is_guess and not fact.is_guess:
+            return False  # The guess of a lone member does not outweigh what several members have confirmed.
+        if cut and cut.group.since - GAP_MAX_S <= group.since <= (cut.ended or inf):
             return True
         # Only a member that has stayed in touch with the cluster knows that it was the witness that was cut off.
         has_stayed = fact.is_guess and survey.wall_time_of(survey.sees_cluster_since) <= group.since
