@@ -156,6 +156,10 @@ class Once:
         ranking = self._groups[once].ranking
         return ranking[0][1] if ranking else self._node.name
 
+    def candidates(self, once: str, count: int) -> list[str]:
+        """Return the names of the first live candidates, or none if the name is no longer followed."""
+        return [name for _, name in self._groups[once].ranking[:count]] if once in self._groups else []
+
     # The MemberObserver interface, which the Serf layer calls
 
     def on_member_change(self, kind: str, member: Member, now: float) -> None:

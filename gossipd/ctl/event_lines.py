@@ -6,16 +6,17 @@ ranges, under one heading for each reason. A few events whose lines fit the term
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from time import localtime, strftime
 
 from gossipd.base.text import display_width, format_duration, printable
 from gossipd.ctl import journal
 from gossipd.ctl.text.columns import GAP
-from gossipd.ctl.text.names import names_in_lines
+from gossipd.ctl.text.names import names_in_lines, names_in_sentence
 from gossipd.ctl.text.output import COLORS, colored, colors_wanted
 from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.wrapping import wrap
+from gossipd.model.history import SENTENCE_KINDS
 from gossipd.model.incidents import continues_incident
 
 TYPE_CHECKING = False
@@ -70,17 +71,10 @@ class ChangeFormatter:
 
     def add(self, change: Change, width: int) -> str:
         """Keep `change` for later. Return the text of the previous incident if this ends it, or else ""."""
-        text = "" if self._continues_pending(change) else self.flush(width)
+        text = "" if _continues(self.pending, self._pending_names, change) else self.flush(width)
         self.pending.append(change)
         self._pending_names.update(change.names)
         return text
-
-    def _continues_pending(self, change: Change) -> bool:
-        # An incident is sorted by gist, which could put two changes of one member out of order.
-        if not self.pending or not self._pending_names.isdisjoint(change.names):
-            return False
-        first, latest = self.pending[0], self.pending[-1]
-        return change.kind == first.kind and continues_incident(first.moment, latest.moment, change.moment)
 
     def fit(self, changes: list[Change], width: int) -> bool:
         """Return True if each of the changes fits on one line with all its details."""
@@ -104,22 +98,16 @@ class ChangeFormatter:
     def _group_lines(self, group: list[Change], width: int) -> list[str]:
         first = group[0]
         names = _names(group)
+        if not names:
+            return self.headed(first, first.details, width)
         if len(names) == 1:
             return self._single_lines(first, width)
-        may_lack_names = any(len(change.names) >= JOURNAL_NAMES_MAX for change in group)
-        summary = f"at least {len(names)} members" if may_lack_names else f"{len(names)} members"
-        if (span_s := group[-1].moment - first.moment) >= 1:
-            summary += f" in {format_duration(span_s)}"
-        if explained := [change for change in group if change.gist]:
-            summary += f": {explained[0].gist}"
-            if len(_names(explained)) < len(names):  # the journal has the reasons of only the first members
-                summary += f" ({len(_names(explained))} of them)"
         ranges, omitted = names_in_lines(names, width, RANGE_LINES_MAX, prefix=INDENT)
         phrases = journal.describe_services([one for change in group for one in change.services], names)
         services = [line for phrase in phrases[:SERVICE_PHRASES_MAX] for line in wrap(printable(phrase), width, INDENT)]
         if omitted or len(phrases) > SERVICE_PHRASES_MAX or any(change.details != change.gist for change in group):
             self.has_cut = True
-        return self.headed(first, summary, width) + ranges + services
+        return self.headed(first, _summary(group), width) + ranges + services
 
     def _single_lines(self, change: Change, width: int) -> list[str]:
         if self.fit([change], width):
@@ -165,8 +153,66 @@ def change_line(moment: float, fields: dict[str, Any]) -> str:
 def journal_change(moment: float, fields: dict[str, Any]) -> Change:
     """Return an event from `journal.read_events` as a change."""
     reason = fields.get("reason", "")
-    names = journal.member_names(fields)
-    return Change(moment, fields["event"], names, reason, gist_of(reason), journal.service_changes(fields))
+    kind = fields["event"]
+    if kind in SENTENCE_KINDS:
+        return Change(moment, kind, [], reason, reason)
+    services = journal.service_changes(fields)
+    if kind == "member-update" and not (reason or services):
+        reason = "tags or address changed"
+    elif kind == "trouble-over" and reason:
+        reason = f"no longer: {reason}"
+    gist = reason if kind in ("member-update", "trouble", "trouble-over") else gist_of(reason)
+    return Change(moment, kind, journal.member_names(fields), reason, gist, services)
+
+
+def folded_lines(changes: Iterable[Change]) -> Iterator[tuple[Change, str]]:
+    """Yield the first change and the text of each line for a page, where large incidents are folded but not wrapped."""
+    for incident in _incidents(changes):
+        are_few = len(_names(incident)) <= SEPARATE_MEMBERS_MAX
+        for group in [[change] for change in incident] if are_few else _by_gist(incident):
+            names = _names(group)
+            if len(names) <= 1:
+                yield group[0], _line(group[0])
+                continue
+            phrases = journal.describe_services([one for change in group for one in change.services], names)
+            parts = [_summary(group), names_in_sentence(sorted(names)), *phrases[:SERVICE_PHRASES_MAX]]
+            yield group[0], printable("; ".join(parts))
+
+
+def _incidents(changes: Iterable[Change]) -> Iterator[list[Change]]:
+    incident: list[Change] = []
+    names: set[str] = set()
+    for change in changes:
+        if incident and not _continues(incident, names, change):
+            yield incident
+            incident = []
+            names = set()
+        incident.append(change)
+        names.update(change.names)
+    yield incident
+
+
+def _continues(incident: list[Change], names: set[str], change: Change) -> bool:
+    """Return True if `change` belongs to the incident, whose members have these `names`."""
+    # An incident is sorted by gist, which could put two changes of one member out of order.
+    if not incident or not change.names or not names.isdisjoint(change.names):
+        return False
+    first, latest = incident[0], incident[-1]
+    return change.kind == first.kind and continues_incident(first.moment, latest.moment, change.moment)
+
+
+def _summary(group: list[Change]) -> str:
+    """Say how many members a group of changes has, in what time, and for what reason."""
+    count = len(_names(group))
+    may_lack_names = any(len(change.names) >= JOURNAL_NAMES_MAX for change in group)
+    summary = f"at least {count} members" if may_lack_names else f"{count} members"
+    if (span_s := group[-1].moment - group[0].moment) >= 1:
+        summary += f" in {format_duration(span_s)}"
+    if explained := [change for change in group if change.gist]:
+        summary += f": {explained[0].gist}"
+        if len(_names(explained)) < count:  # the journal has the reasons of only the first members
+            summary += f" ({len(_names(explained))} of them)"
+    return summary
 
 
 def history_lines(change: Change, width: int) -> str:

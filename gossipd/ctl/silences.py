@@ -6,6 +6,7 @@ from time import localtime, strftime
 
 from gossipd.base.text import format_duration, printable, rfc3339
 from gossipd.client.records import Silence
+from gossipd.model.silences import scope_text
 
 
 def silence_json(silence: Silence) -> dict[str, object]:
@@ -23,9 +24,7 @@ def silence_json(silence: Silence) -> dict[str, object]:
 
 def describe_scope(silence: Silence) -> str:
     """Return what is silenced as printable text, such as "service shop on web2"."""
-    if not silence.service:
-        return printable(f"member {silence.member}") if silence.member else "everything"
-    return printable(f"service {silence.service} on {silence.member or 'all members'}")
+    return printable(scope_text(silence.member, silence.service))
 
 
 def describe_end(silence: Silence, now: float) -> str:

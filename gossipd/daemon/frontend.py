@@ -28,6 +28,9 @@ class Frontend:
     accepts_own_address = False
     """If True, a join by gossipctl that reaches only this node counts as a success."""
 
+    logs_known_members = False
+    """If True, the members that are found again after a restart are logged as joins."""
+
     restart_only: Collection[tuple[str, str]] = NEEDS_RESTART
     """A reload does not change these settings."""
 

@@ -16,7 +16,7 @@ import shlex
 from base64 import encodebytes
 
 from gossipd.base.text import to_bytes, to_text
-from gossipd.model.command_list import LIST_PAYLOAD, LISTED_CHARACTERS_MAX
+from gossipd.model.command_list import LIST_PAYLOAD
 from gossipd.model.handlers import EXEC_QUERY, RUN_ID_DIGITS, is_run_id
 from gossipd.model.shell import BOURNE_SHELLS, has_bash_redirection, interpreter_of
 
@@ -139,7 +139,7 @@ def _wrap(script: str, run: str, encoded_input: str | None) -> str:
     return f'{start}{_INPUT_START}{encoded_input}END_OF_INPUT\n{{ {run}; }} <"$2/input"\n'
 
 
-def _unwrap(payload: str) -> tuple[str, str | None]:
+def unwrap(payload: str) -> tuple[str, str | None]:
     """Return the script and its encoded input. A payload that differs from a wrapper in any way is the script."""
     start, _, argument = payload.removesuffix(_ARGUMENT_END).rpartition(" '")
     if re.fullmatch(_BASE64, argument) and _wrap_argument(_script_in(start), argument) == payload:
@@ -152,29 +152,3 @@ def _unwrap(payload: str) -> tuple[str, str | None]:
     if any(_wrap(script, run, encoded_input) == payload for run in runs):
         return script, encoded_input
     return payload, None
-
-
-def listed_command(payload: bytes) -> str:
-    """Return the beginning of a payload's script, without its input."""
-    script = _unwrap(to_text(payload))[0].strip()[:LISTED_CHARACTERS_MAX]
-    return script.partition("\nset -e\n")[0] if script.startswith("# gossipctl copy") else script
-
-
-def logged_command(payload: bytes) -> str:
-    """Return the log fields for a payload: the size of its input, and its script with a mark if that is cut."""
-    if run_id := run_to_cancel(EXEC_QUERY, payload):
-        return f"cancels={run_id}"
-    if payload == LIST_PAYLOAD:
-        return "lists=running"
-    script, encoded_input = _unwrap(to_text(payload))
-    command = to_bytes(script).removesuffix(b"\n")
-    shown = command[:LOGGED_COMMAND_BYTES_MAX]
-    while (excess := len(to_bytes(repr(to_text(shown)))) - LOGGED_COMMAND_BYTES_MAX) > 0:
-        shown = shown[: -max(1, excess // 6)]  # Quoting turns one byte into at most six.
-    fields = f"command={to_text(shown)!r}"
-    if shown != command:
-        fields += f" (cut: {len(command) - len(shown)} more bytes)"
-    if encoded_input is None:
-        return fields
-    digits = len(encoded_input) - encoded_input.count("\n") - encoded_input.count("=")
-    return f"input_bytes={digits * 3 // 4} {fields}"

@@ -35,3 +35,10 @@ class Silence:
 
     def is_active(self, now: float) -> bool:
         return not self.is_ended and now < self.until
+
+
+def scope_text(member: str, service: str) -> str:
+    """Return what a silence is for, such as "service shop on web2"."""
+    if not service:
+        return f"member {member}" if member else "everything"
+    return f"service {service} on {member or 'all members'}"

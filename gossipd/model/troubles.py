@@ -94,6 +94,7 @@ class TroubleCause(StrEnum):
     FLAPPING = "flapping", Traits(common_reason="have stopped responding repeatedly")
     HANDLER = "handler", Traits(is_local_fault=True, has_private_advice=True)
     ISOLATED = "isolated", Traits(cuts_off=True, prevents_joining=True, is_logged=False)
+    JOB = "job", Traits(is_local_fault=True)
     KEY = "key", Traits(prevents_joining=True)
     LEFT_OUT = "left out", Traits(is_harmless=True, is_shared=False, has_private_advice=True)
     LOSS = "loss", Traits(may_be_load=True, common_reason="packets are lost")

@@ -16,6 +16,7 @@ SECRET = re.compile(r"/\w{26}\b")  # of an invitation
 READS = (
     "cat /",
     "grep ",
+    "gossipctl events --since",
     "gossipctl members",
     "gossipctl query",
     "gossipctl services",

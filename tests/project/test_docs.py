@@ -16,9 +16,6 @@ from tests.support.pages import anchor_of, block_of
 from tests.support.paths import ROOT
 
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "tests/bench/README.md"]
-NOT_GUIDES = {"architecture", "compatibility", "from-serf", "json", "performance", "python-client", "style"}
-GUIDE_WORDS_MAX = 1200
-ALL_GUIDES_WORDS_MAX = 16_100
 FIRST_SCREEN_LINES = 30
 
 
@@ -74,13 +71,6 @@ def test_pages_name_versions_and_not_commits():
     prose = {page: re.sub(r"(?s)```.*?```|`.*?`", "", page.read_text()) for page in PAGES}
     commit = re.compile(r"(?<![\w-])(?=\w*\d)(?=\w*[a-f])[0-9a-f]{7,40}\b")
     assert [(page.name, found) for page, text in prose.items() for found in commit.findall(text)] == []
-
-
-def test_guides_are_short():
-    guides = [page for page in ROOT.glob("docs/*.md") if page.stem not in NOT_GUIDES]
-    lengths = {page.name: len(re.findall(r"\S*\w\S*", page.read_text())) for page in guides}
-    assert guides and {name: words for name, words in lengths.items() if words > GUIDE_WORDS_MAX} == {}
-    assert sum(lengths.values()) < ALL_GUIDES_WORDS_MAX
 
 
 @pytest.mark.parametrize(

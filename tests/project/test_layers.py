@@ -74,6 +74,7 @@ ROOT_ENTRY_POINTS = ("daemon.handlers.service.server", "daemon.handlers.signatur
 ROOT_FOLDERS = ("daemon.handlers.service", "daemon.handlers.launch", "daemon.handlers.signatures")
 ROOT_HELPERS = (
     "access",
+    "log.fields",
     "log.output",
     "log.throttle",
     "settings.validation",

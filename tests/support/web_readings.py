@@ -36,7 +36,7 @@ def trouble(cause: str, *members: str, since: float = -60.0, reason: str = "why"
 
 
 def change(time: float, kind: str, *names: str, reason: str | None = None) -> Change:
-    return Change(NOW + time, kind, list(names), reason)
+    return Change(NOW + time, {"event": kind, "member": list(names)} | ({"reason": reason} if reason else {}))
 
 
 def reading(

@@ -13,26 +13,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from copy import copy as shallow_copy
-from enum import Enum, auto
 
 from gossipd.base.text import to_bytes, to_text
 from gossipd.client.blocking import Answer, Client, ClientError, Query
 from gossipd.client.operations.arrivals import Receiver
-from gossipd.client.operations.copy_script import STAGE_IDLE_S, Copy, install_payload, is_unchanged, piece_payload
 from gossipd.client.operations.query_progress import Observer
 from gossipd.client.operations.query_sender import QueryResult, QuerySender, Request
 from gossipd.client.operations.signing import Signer
 from gossipd.client.operations.signing_errors import SigningError
+from gossipd.model.copy_script import STAGE_IDLE_S, Copy, CopyStep, install_payload, is_unchanged, piece_payload
 from gossipd.model.statement import Statement, parse_statement, split_signature
 
 PIECE_TIMEOUT_S = STAGE_IDLE_S / 2  # a member that hangs must not hold up the others until their stages are removed
 NOT_COPIED_STATUS = 1  # as from `fail` in the script
-
-
-class _Step(Enum):
-    OFFER = auto()
-    PIECE = auto()
-    INSTALL = auto()
 
 
 class PieceSender(QuerySender):
@@ -46,14 +39,14 @@ class PieceSender(QuerySender):
         self._copy = copy
         self._observer = observer
         self._signers: dict[bytes, Signer] = {}  # by payload
-        self._step = _Step.OFFER
+        self._step = CopyStep.OFFER
         self._waiting: set[str] = set()  # the members of this series that need the file, and have no result yet
         self._dropped: list[str] = []  # those that needed it, but will not be asked to install it
         self._piece_results: dict[str, Answer] = {}
 
     def send(self, nodes: list[str], tags: dict[str, str], label: str = "", signature: bytes = b"") -> QueryResult:
         """Send the whole series. Raises what `QuerySender.send` does, but only for the offer."""
-        self._step = _Step.OFFER
+        self._step = CopyStep.OFFER
         self._waiting = set()
         self._dropped = []
         offer, interruption = super().send(nodes, tags, label, signature)
@@ -68,7 +61,7 @@ class PieceSender(QuerySender):
             interruption = ClientError(f"cannot sign the rest of the copy: {error}")
         finally:
             self.request = self._offer
-        if self._step is not _Step.INSTALL:
+        if self._step is not CopyStep.INSTALL:
             for name in sorted(self._waiting):
                 self._drop(name, "the transfer was interrupted")
             if self._fetcher is not None:  # it holds the results of the dropped members
@@ -77,7 +70,7 @@ class PieceSender(QuerySender):
 
     def _transfer(self, statement: Statement, label: str) -> QueryResult:
         """Send the pieces, and return the result of the installation, which is empty if no member is left for it."""
-        self._step = _Step.PIECE
+        self._step = CopyStep.PIECE
         has_timed_out = self.has_timed_out
         try:
             for number in range(1, self._copy.piece_count + 1):
@@ -88,7 +81,7 @@ class PieceSender(QuerySender):
             self.has_timed_out = has_timed_out
             self._observer.on_piece(0)
         signature = self._prepare(install_payload(self._copy, self._offer.run_id), self._offer.timeout_s, statement)
-        self._step = _Step.INSTALL
+        self._step = CopyStep.INSTALL
         result = super().send(sorted(self._waiting), {}, label, signature)
         self.has_timed_out |= has_timed_out
         return result
@@ -127,15 +120,15 @@ class PieceSender(QuerySender):
         """Pass on only a member's first acknowledgement, and the result with which it leaves the series."""
         is_result = not (answer.ack or answer.running)
         match self._step:
-            case _Step.OFFER if is_result and not answer.failed and not is_unchanged(answer.payload or b""):
+            case CopyStep.OFFER if is_result and not answer.failed and not is_unchanged(answer.payload or b""):
                 self._waiting.add(answer.node)
-            case _Step.OFFER:
+            case CopyStep.OFFER:
                 if is_result:
                     self._waiting.discard(answer.node)
                 super()._receive(answer)
-            case _Step.PIECE if is_result:
+            case CopyStep.PIECE if is_result:
                 self._piece_results[answer.node] = answer
-            case _Step.INSTALL if is_result:
+            case CopyStep.INSTALL if is_result:
                 super()._receive(answer)
 
     def _drop(self, name: str, reason: str) -> None:

@@ -54,6 +54,8 @@ COLORS = {
     "member-reap": YELLOW,
     "isolated": RED,
     "reconnected": GREEN,
+    "outage": RED,
+    "outage-over": GREEN,
 }
 
 

@@ -18,7 +18,7 @@ from gossipd.core.wire.reasons import (
     UNKNOWN_VERSION,
     WRONG_LABEL,
 )
-from gossipd.daemon.log.member_events import journal_fields
+from gossipd.daemon.log.fields import journal_fields
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 
 HINT_INTERVAL_S = 60.0  # A peer whose settings differ from ours is logged once in this time.

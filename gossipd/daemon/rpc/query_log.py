@@ -7,7 +7,8 @@ from collections.abc import Collection
 from enum import Enum
 
 from gossipd.core.commands import QueryAnswer, QueryOutcome, StartQuery
-from gossipd.model.exec_payload import logged_command
+from gossipd.model.command_text import CommandText
+from gossipd.model.copy_script import CopyStep
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.statement import run_id_of
 
@@ -42,8 +43,11 @@ class QueryLog:
     def __init__(self, query: StartQuery, peer: str, label: str) -> None:
         """`peer` identifies the client as the kernel reports it. `label` is the client's own description of itself."""
         self._query = query
-        self._common_fields = f"name={query.name!r} client={peer!r} label={label[:LABEL_MAX]!r}"
+        self._client_fields = f"client={peer!r} label={label[:LABEL_MAX]!r}"
+        self._common_fields = f"name={query.name!r} {self._client_fields}"
         self._results: dict[str, _MemberResult] = {}  # by member name
+        self._command = CommandText(query.payload or b"") if query.name == EXEC_QUERY and query.signature else None
+        self._level = logging.DEBUG if self._command and self._command.copy_step is CopyStep.PIECE else logging.INFO
 
     def log_start(self) -> None:
         """Log that the query has been sent or resumed, and which members it addresses."""
@@ -54,10 +58,10 @@ class QueryLog:
         if query.tags:
             targets.append(f"tags={query.tags!r}")
         verb = "resumed" if query.resumes else "sent"
-        log.info("%s %s %s", verb, self._common_fields, " ".join(targets) or "nodes=all")
-        if query.name == EXEC_QUERY and query.signature and not query.resumes:
-            command = logged_command(query.payload or b"")
-            log.info("signed %s id=%s %s", self._common_fields, run_id_of(query.signature), command)
+        log.log(self._level, "%s %s %s", verb, self._common_fields, " ".join(targets) or "nodes=all")
+        if self._command and not query.resumes:
+            fields = f"{self._command.logged()} id={run_id_of(query.signature)} {self._client_fields}"
+            log.log(self._level, "signed name=%r %s", query.name, fields)
 
     def note_response(self, response: QueryAnswer) -> None:
         """Update a member's result from its acknowledgement, progress report, script result or plain response."""
@@ -83,7 +87,7 @@ class QueryLog:
         if not self._query.tags:  # With a tag filter, a named member is silent by design if its tags do not match.
             expected.update(self._query.nodes)
         groups[_MemberResult.NO_ACK] = [name for name in expected if name not in self._results]
-        level = logging.WARNING if any(groups[result] for result in _FAILURES) else logging.INFO
+        level = logging.WARNING if any(groups[result] for result in _FAILURES) else self._level
         summary = " ".join(f"{result.value}={_format_names(names)}" for result, names in groups.items() if names)
         log.log(level, "ended %s %s", self._common_fields, summary or "without any response")
 

@@ -15,7 +15,7 @@ from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog, services_of
 from gossipd.model.services.catalog import Catalog, SimilarInstances
 from gossipd.model.services.tags import ServiceState
-from gossipd.model.troubles import Trouble
+from gossipd.model.troubles import Trouble, TroubleCause
 
 
 class ServiceTroubles:
@@ -63,6 +63,16 @@ class ServiceTroubles:
         # An event may arrive after its change has been seen here, and must not date the member's next change.
         self._event_times = {}
         return self._troubles + self._recurrence.troubles(self._engine.clock())
+
+    def outages(self) -> dict[str, Trouble] | None:
+        """Return the trouble of each service that has no instance that is up, or None if this node cannot tell."""
+        node = self._engine.node
+        if self._readiness.uncertain_reason() or node.is_adding_members or node.serf.missed_departures.unreported():
+            return None
+        catalog = self._catalog.get()
+        if all(map(catalog.up, catalog.names_not_all_up())):
+            return {}
+        return {name: one for one in self.troubles() if one.cause is TroubleCause.OUTAGE for name in one.services}
 
     def _catalog_with_unlisted(self) -> Catalog[Member]:
         """Return the catalog, with the members that are not listed yet after a restart if they may show an outage."""

@@ -13,12 +13,12 @@ from hashlib import sha256
 import pytest
 
 from gossipd.base.text import to_bytes
+from gossipd.model.command_text import CommandText
 from gossipd.model.exec_payload import (
     INPUT_BYTES_MAX,
     LOGGED_COMMAND_BYTES_MAX,
     cancel_payload,
     compose_payload,
-    logged_command,
 )
 from gossipd.model.live_output import Piece, PieceRequest
 from tests.support.paths import ROOT
@@ -111,17 +111,17 @@ def test_a_file_that_a_script_writes_next_to_itself_is_kept(run):
 @pytest.mark.parametrize("data", [None, b"", b"s", b"secret" * 99 + b"ab"], ids=["none", "empty", "short", "long"])
 def test_the_log_has_the_script_as_typed_and_only_the_size_of_its_input(script, data):
     size = "" if data is None else f"input_bytes={len(data)} "
-    assert logged_command(compose_payload(to_bytes(script), data)) == f"{size}command={script!r}"
+    assert CommandText(compose_payload(to_bytes(script), data)).logged() == f"{size}command={script!r}"
 
 
 @pytest.mark.parametrize("place", [b"'a b'", b"exit 127\n", b"\nEND_OF_INPUT\n", b'<"$2/input"\n'])
 def test_a_command_that_is_added_to_a_wrapper_shows_in_the_log(place):
-    assert ";reboot" in logged_command(compose_payload(b"a b", b"data").replace(place, place + b";reboot\n", 1))
+    assert ";reboot" in CommandText(compose_payload(b"a b", b"data").replace(place, place + b";reboot\n", 1)).logged()
 
 
 @pytest.mark.parametrize("unit", [b"x", b"\xff", b"\1", "語".encode()])
 def test_a_long_command_is_cut_with_a_mark_however_it_is_quoted(unit):
-    shown, mark = logged_command(unit * 5000).removeprefix("command=").split(" ", 1)
+    shown, mark = CommandText(unit * 5000).logged().removeprefix("command=").split(" ", 1)
     assert LOGGED_COMMAND_BYTES_MAX - 20 < len(to_bytes(shown)) <= LOGGED_COMMAND_BYTES_MAX
     assert mark == f"(cut: {len(unit) * 5000 - len(to_bytes(literal_eval(shown)))} more bytes)"
 

@@ -44,7 +44,7 @@ def test_the_causes_are_those_that_the_documentation_promises():
         ("cuts_off", CUTS_OFF),
         (
             "is_local_fault",
-            {"check", "clock", "disk", "handler", "name", "resources", "settings", "source", "subsystem"},
+            {"check", "clock", "disk", "handler", "job", "name", "resources", "settings", "source", "subsystem"},
         ),
         (
             "may_be_load",

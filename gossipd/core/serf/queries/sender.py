@@ -201,16 +201,19 @@ class Queries(Component):
         rolling: str = "",
         forget: bytes = b"",
         silence: bytes = b"",
+        log: bytes = b"",
     ) -> None:
         """Send a query, which may be an internal one, and deliver it to this node too.
 
-        See rolling.py for `rolling`, members/forget.py for `forget`, and silences/silencer.py for `silence`. Raise
-        CommandError if the query is too large, or if this node's protocol version has no queries.
+        The keyword arguments are fields of `QueryMessage`. Raise CommandError if the query is too large, or if
+        this node's protocol version has no queries.
         """
         if self._config.protocol < QUERIES_SINCE:
             raise CommandError("Feature not supported", f"queries need protocol {QUERIES_SINCE}")
         timeout_s = min(request.timeout_s, TIMEOUT_MAX_S) if request.timeout_s > 0 else self.default_timeout_s()
-        message = replace(self._build_message(request, timeout_s), rolling=rolling, forget=forget, silence=silence)
+        message = replace(
+            self._build_message(request, timeout_s), rolling=rolling, forget=forget, silence=silence, log=log
+        )
         packed = pack_query(message, request, self._config.query_bytes)
         query = packed.query
         filters = Filters(query.filters, WORK_MAX)

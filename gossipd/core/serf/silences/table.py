@@ -29,6 +29,7 @@ class Silences:
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
         self._records = snapshot.silences
+        self.version = 0  # Each new or changed record raises this.
 
     def start(self, now: float) -> None:
         """Mark the records from the snapshot as restored. One that seems to start in the future starts now."""
@@ -65,6 +66,7 @@ class Silences:
         merged = silence if known is None else _combine(known, silence)
         if merged != known:
             self._records[silence.id] = merged
+            self.version += 1
             self._snapshot.mark_urgent_change()
             self._trim(now)
 

@@ -15,7 +15,7 @@ from gossipd.base.text import printable, rfc3339
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Event, Member
 from gossipd.client.operations.reconnection import reconnect
 from gossipd.client.serf_errors import is_invalid_event_filter
-from gossipd.ctl import journal
+from gossipd.ctl import history, journal
 from gossipd.ctl.cli.arguments import Arguments, UsageError, options_of
 from gossipd.ctl.commands.members.command import member_json, tags_text
 from gossipd.ctl.connection import connect, is_local_daemon
@@ -23,15 +23,17 @@ from gossipd.ctl.event_lines import Change, ChangeFormatter, change_line, journa
 from gossipd.ctl.since import future_warning, since_option
 from gossipd.ctl.text.output import CommandFailed, Exit, colors_wanted, json_line, warn
 from gossipd.ctl.text.payload import payload_json, payload_lines
-from gossipd.ctl.text.progress import exit_when_reader_closes
+from gossipd.ctl.text.progress import Progress, exit_when_reader_closes
 from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.tables import note_on_cuts
 from gossipd.ctl.text.terminal import COLUMNS_DEFAULT, terminal_size
 from gossipd.ctl.text.wrapping import fill_lines
+from gossipd.model.tag_changes import tag_changes
 
 COUNT_MAX = 10**9  # the upper limit of --count
 KINDS_WITH_REASON = ("member-failed", "member-leave", "isolated", "reconnected")  # their lines show the reason
 KIND_SYNONYMS = {"dead": "member-failed", "down": "member-failed", "failure": "member-failed", "left": "member-leave"}
+ALL_KINDS = "all"
 TIME_FORMAT = "%H:%M:%S"
 DETAILS_ARE_CUT = "details are cut"
 
@@ -142,21 +144,8 @@ def _as_change(kind: str, member: Member) -> Change:
     if "address" in previous:
         parts.append(f"moved from {previous['address']} to {member.address}")
     if "tags" in previous:
-        parts += _tag_changes(previous["tags"], member.tags)
+        parts += tag_changes(previous["tags"], member.tags).values()
     return Change(time(), kind, [member.name], member.address + _describe_change(kind, member), ", ".join(parts))
-
-
-def _tag_changes(before: dict[str, str], after: dict[str, str]) -> list[str]:
-    """Describe each tag that was added, changed or removed."""
-    changes = []
-    for key in sorted(before.keys() | after.keys()):
-        if key not in after:
-            changes.append(f"{key}={before[key]} removed")
-        elif key not in before:
-            changes.append(f"{key}={after[key]} added")
-        elif before[key] != after[key]:
-            changes.append(f"{key}={after[key]} (was {before[key]})")
-    return changes
 
 
 def _show_past_events(arguments: Arguments, limit: int | None) -> int:
@@ -165,12 +154,7 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
         raise UsageError(
             "option --since reads the journal of this machine: it cannot be combined with --rpc-addr or GOSSIPCTL_RPC"
         )
-    kinds = tuple(kind for text in arguments.texts("type") for kind in text.split(",")) or journal.EVENT_KINDS
-    if unknown := set(kinds) - set(journal.EVENT_KINDS):
-        raise UsageError(
-            f"option --since: the journal has no {min(unknown)} events, only {', '.join(journal.EVENT_KINDS)}"
-            + _suggest_kinds(arguments)
-        )
+    kinds = _past_kinds(arguments)
     if journal.lacks_journal_access(arguments):
         raise ClientError(journal.NO_ACCESS)
     count = 0
@@ -178,16 +162,14 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
     formatter = ChangeFormatter(journal.TIME_FORMAT)
     try:
         since = since_option(arguments.text("since"), time())
-        for change in journal.read_events(since, journal.daemon_match(arguments), kinds=kinds):
-            if count == limit:
-                break
-            if size:
-                sys.stdout.write(formatter.add(journal_change(*change), size[0]))
-            elif arguments.json:
-                sys.stdout.write(json_line(journal.change_json(*change)))
-            else:
-                sys.stdout.write(change_line(*change))
-            count += 1
+        with Progress(lambda: "reading the journal") as progress:
+            for entry in islice(history.as_history(history.read_journal(arguments, since, kinds=kinds)), limit):
+                if size:
+                    text = formatter.add(journal_change(*entry), size[0])
+                else:
+                    text = json_line(history.entry_json(*entry)) if arguments.json else change_line(*entry)
+                progress.print([text])
+                count += 1
     except FileNotFoundError:
         raise ClientError("option --since needs journalctl, which is not installed") from None
     except journal.UnreadableJournal:
@@ -201,9 +183,23 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
     if not count:
         warn(
             future_warning(arguments.text("since"), time())
-            or "no matching event in this machine's journal; if gossipd does not run as a service, see its own log"
+            or "no matching event in this machine's journal; "
+            "if gossipd runs on another machine, run this there, and if it is not a service, see its own log"
         )
     return Exit.OK if count else Exit.NO_MATCH
+
+
+def _past_kinds(arguments: Arguments) -> tuple[str, ...]:
+    """Return the kinds of entries that --type selects. Raises UsageError."""
+    kinds = tuple(kind for text in arguments.texts("type") for kind in text.split(","))
+    if unknown := set(kinds) - {*history.KINDS, ALL_KINDS}:
+        raise UsageError(
+            f"option --since: the journal has no {min(unknown)} events, only {', '.join(history.KINDS)}"
+            + _suggest_kinds(arguments)
+        )
+    if arguments.json and not kinds:  # Programs may rely on each record being about members.
+        return journal.EVENT_KINDS
+    return kinds if kinds and ALL_KINDS not in kinds else history.KINDS
 
 
 def _follow_events(arguments: Arguments) -> Iterator[Event]:

@@ -8,14 +8,6 @@ import stat
 import sys
 
 from gossipd.client.operations.copy_pieces import PieceSender
-from gossipd.client.operations.copy_script import (
-    FILE_BYTES_MAX,
-    PRIVATE_KEY_PATTERN,
-    Copy,
-    diff_payload,
-    offer_payload,
-    whole_payload,
-)
 from gossipd.client.operations.query_sender import Request
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.query.options import QueryOptions
@@ -23,6 +15,14 @@ from gossipd.ctl.commands.query.reporter import Reporter
 from gossipd.ctl.commands.query.signed_or_rolling import SignedOrRollingQuery
 from gossipd.ctl.commands.query.step_messages import StepMessages
 from gossipd.ctl.connection import connect
+from gossipd.model.copy_script import (
+    FILE_BYTES_MAX,
+    PRIVATE_KEY_PATTERN,
+    Copy,
+    diff_payload,
+    offer_payload,
+    whole_payload,
+)
 from gossipd.model.handlers import EXEC_QUERY
 
 NEW_FILE_MODE_MAX = 0o755

@@ -28,6 +28,7 @@ Group = TroubleGroup[Trouble]
 class State(StrEnum):
     """How the page shows a member, a group or an episode, the most urgent first. Each has a mark and a color."""
 
+    OUTAGE = "outage"  # only for the episodes of services
     FAILED = "failed"
     SUSPECT = "suspect"
     TROUBLE = "trouble"

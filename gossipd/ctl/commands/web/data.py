@@ -31,6 +31,7 @@ NAME_WIDTH = 24  # longer names lose their domains
 TAG_VALUES_MAX = 100  # a tag with more values than this is not offered as a filter, but can be searched
 EARLIER_MAX = 8  # how many past episodes the details of a member show
 ROWS_MAX = 200  # how many rows a range of the timeline has
+HISTORY_LINES_MAX = 500  # how many of the newest lines the history has
 BARS_MAX = 200  # a row has no room for more bars than this
 
 Json = dict[str, Any]
@@ -53,6 +54,7 @@ def page_data(history: History, since: str = "", *, live: bool = True) -> Json:
         "silences": [_silence_json(silence) for silence in cluster.health.silences],
         "main_failure": cluster.failures[0] if cluster.failures else None,
         "timeline": _timeline_json(history, since),
+        "history": _history_json(history),
         "members": _members_json(history, inventory),
         "services": [_service_json(name, counts) for name, counts in inventory.service_states().items()],
         "tags": _tags_json(cluster, inventory),
@@ -111,7 +113,7 @@ def _silence_json(silence: Silence) -> Json:
 
 def _timeline_json(history: History, since: str) -> Json:
     cluster = history.cluster
-    incidents = incidents_of(history.episodes)
+    incidents = incidents_of([*history.episodes, *history.outages])
     row_json = cache(partial(_row_json, cluster))  # most rows are in several ranges, and finding their tags takes time
     ranges = {}
     for name, shown in ranges_of(history, incidents, period_start(since, cluster.now)).items():
@@ -128,6 +130,14 @@ def _timeline_json(history: History, since: str) -> Json:
         "journal_events": len(history.changes),
         "is_journal_cut": len(history.changes) >= CHANGES_MAX,
         "watched_since": _ms(history.watched_since),
+    }
+
+
+def _history_json(history: History) -> Json:
+    shown = history.lines[-HISTORY_LINES_MAX:]
+    return {
+        "lines": [{"time": _ms(change.moment), "kind": change.kind, "text": text} for change, text in shown],
+        "omitted": len(history.lines) - len(shown),
     }
 
 

@@ -101,6 +101,7 @@ class JournalCache:
         """Return the events, and read them again if the members or the troubles have changed, or it is time."""
         state = (
             [(trouble.cause, trouble.members) for trouble in reading.health.troubles],
+            [silence.id for silence in reading.health.silences],
             [(one.name, one.shown_status, one.incarnation) for one in reading.members],
         )
         if self._read is None and (state != self._state or monotonic() >= self._next_read_at):

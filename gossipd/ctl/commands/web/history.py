@@ -15,8 +15,10 @@ from enum import StrEnum
 from math import inf
 from operator import attrgetter
 
+from gossipd.ctl import event_lines
 from gossipd.ctl.commands.web.cluster import Cluster, State
 from gossipd.ctl.commands.web.sources import Change
+from gossipd.model.history import OUTAGE, OUTAGE_OVER
 from gossipd.model.troubles import THIS_MACHINE, TroubleCause
 
 SEEN_MAX = 5000  # how many past episodes the server remembers from its own readings
@@ -57,12 +59,19 @@ class History:
 
     Attributes:
         episodes: The episodes of all members, sorted by their start.
+        lines: The lines of `gossipctl events --since`.
+        outages: The episodes in which services were unavailable, each with the name of its service.
         watched_since: The time of the first reading.
     """
 
     def __init__(self, cluster: Cluster, changes: Sequence[Change], previous: History | None = None) -> None:
         self.cluster = cluster
         self.changes = changes
+        self.lines: list[tuple[event_lines.Change, str]]
+        if previous and previous.changes is changes:
+            self.lines = previous.lines
+        else:
+            self.lines = list(event_lines.folded_lines(event_lines.journal_change(*change) for change in changes))
         self.watched_since: float = previous.watched_since if previous else cluster.now
         self._present = [*_member_episodes(cluster), *_trouble_episodes(cluster)]
         self._seen: list[Episode] = []
@@ -72,6 +81,7 @@ class History:
         journal = [*_journal_membership(changes, cluster), *_journal_troubles(changes)]
         self.episodes = _merge([*journal, *self._seen, *self._present])
         _end_troubles(self.episodes)
+        self.outages = _journal_outages(changes, cluster)
 
 
 def _member_episodes(cluster: Cluster) -> Iterator[Episode]:
@@ -153,7 +163,7 @@ def _journal_membership(changes: Iterable[Change], cluster: Cluster) -> list[Epi
     """Return the failures, joins and leaves in the journal."""
     episodes = []
     unended: dict[str, Episode] = {}
-    for moment, kind, names, reason in changes:
+    for moment, kind, names, reason in map(Change.about_members, changes):
         if kind != "member-failed" and kind not in _ENDING_BY_EVENT:
             continue
         for name in names:
@@ -181,7 +191,7 @@ def _journal_troubles(changes: Iterable[Change]) -> list[Episode]:
     """
     episodes = []
     unended: dict[tuple[str, ...], list[list[Episode]]] = {}
-    for moment, kind, names, reason in changes:
+    for moment, kind, names, reason in map(Change.about_members, changes):
         if kind in ("trouble", "isolated"):
             trouble = [Episode(name, State.TROUBLE, moment, moment, reason) for name in names]
             unended.setdefault(tuple(names), []).append(trouble)
@@ -190,6 +200,24 @@ def _journal_troubles(changes: Iterable[Change]) -> list[Episode]:
             position = next((at for at in reversed(range(len(troubles))) if troubles[at][0].reason == reason), -1)
             for episode in troubles.pop(position):
                 episode.end = moment
+    return episodes
+
+
+def _journal_outages(changes: Iterable[Change], cluster: Cluster) -> list[Episode]:
+    """Return the outages in the journal. A restarted daemon logs those that last once more."""
+    episodes = []
+    unended: dict[str, Episode] = {}
+    for moment, fields in changes:
+        service = str(fields.get("service"))
+        if fields["event"] == OUTAGE and service not in unended:
+            unended[service] = Episode(service, State.OUTAGE, moment, moment)
+            episodes.append(unended[service])
+        elif fields["event"] == OUTAGE_OVER and (outage := unended.pop(service, None)):
+            outage.end = moment
+            outage.ending = Ending.OVER if fields.get("member") else Ending.REMOVED
+    present = {name for one in cluster.health.troubles if one.cause == TroubleCause.OUTAGE for name in one.services}
+    for service in present & unended.keys():
+        unended[service].end = inf
     return episodes
 
 

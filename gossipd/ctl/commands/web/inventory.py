@@ -9,7 +9,7 @@ from typing import Any
 from gossipd.client.blocking import ServiceInstance
 from gossipd.client.services import list_instances
 from gossipd.ctl.commands.web.cluster import URGENCY, Cluster, State, cached_order
-from gossipd.model.services.tags import LABELS_TAG, SERVICE_PREFIX
+from gossipd.model.services.tags import SERVICE_PREFIX, is_from_settings
 
 FEW_VALUES = 3  # a tag with this many values divides even a small cluster into groups
 
@@ -19,7 +19,7 @@ class Inventory:
 
     Attributes:
         instances: The service instances of each member, sorted by name.
-        tags: The tags of each member, except those that announce its services, in the order of `holders`.
+        tags: The tags of each member, except those that gossipd sets itself, in the order of `holders`.
         holders: The names of the members with each key and value. The most telling keys come first.
     """
 
@@ -32,7 +32,8 @@ class Inventory:
         for name, member in cluster.members.items():
             service_keys = [SERVICE_PREFIX + instance.name for instance in self.instances[name]]
             for key, value in member.tags.items():
-                if key not in service_keys and key != LABELS_TAG:
+                is_own = key in service_keys if key.startswith(SERVICE_PREFIX) else is_from_settings(key)
+                if not is_own:
                     holders.setdefault(key, {}).setdefault(value, []).append(name)
         self.holders = {
             key: {value: holders[key][value] for value in sorted(holders[key], key=cached_order)}

@@ -27,6 +27,7 @@ function draw() {
         cluster && h("div", {id: "overview"}, troublesView(cluster, doubt), timelineView(cluster, doubt)),
         cluster && silencesView(cluster, doubt),
         cluster && membersView(cluster, doubt),
+        cluster && historyView(cluster, doubt),
       ),
       selected && !selected.inTable && h("div", {id: "popover"}, detailsView(cluster, doubt)),
     ]);

@@ -26,6 +26,7 @@ SCRIPTS = (
     "header.js",
     "troubles.js",
     "timeline.js",
+    "history.js",
     "rows.js",
     "table.js",
     "map.js",

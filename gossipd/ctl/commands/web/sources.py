@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from time import time
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from gossipd.client.blocking import ClientError, Health, Member
 from gossipd.client.daemon_state import DaemonState
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect, is_local_daemon
+from gossipd.ctl.history import as_history, read_journal
 from gossipd.ctl.journal import (
     NO_ACCESS,
     UnreadableJournal,
-    daemon_match,
     lacks_journal_access,
     member_names,
-    read_events,
 )
 from gossipd.ctl.public_health import public_health
 from gossipd.ctl.since import read_since, since_option
@@ -36,12 +35,14 @@ class Reading(NamedTuple):
 
 
 class Change(NamedTuple):
-    """An event in the journal. `kind` is one of its EVENT_KINDS, and `time` is in Unix seconds."""
+    """An entry of the history (ctl/history.py). `time` is in Unix seconds."""
 
     time: float
-    kind: str
-    names: list[str]
-    reason: str | None = None
+    fields: dict[str, Any]
+
+    def about_members(self) -> tuple[float, str, list[str], str | None]:
+        """Return its time, kind, members and reason."""
+        return self.time, self.fields["event"], member_names(self.fields), self.fields.get("reason")
 
 
 def read_daemon(arguments: Arguments) -> Reading:
@@ -71,12 +72,10 @@ def read_changes(arguments: Arguments, silent: bool = False) -> list[Change]:
     since = arguments.text("since")
     try:
         # Without --reverse, systemd 252 would return the oldest lines instead of the newest.
-        options = ("--quiet", "--reverse", f"--lines={CHANGES_MAX}", since_option(since or DEFAULT_SINCE, time()))
-        newest_first = [
-            Change(moment, fields["event"], member_names(fields), fields.get("reason"))
-            for moment, fields in read_events(*options, daemon_match(arguments), silent=silent)
-        ]
-        return newest_first[::-1]
+        options = ("--quiet", "--reverse", f"--lines={2 * CHANGES_MAX}", since_option(since or DEFAULT_SINCE, time()))
+        newest_first = list(read_journal(arguments, *options, silent=silent))
+        entries = as_history(reversed(newest_first), hides_arguments=bool(arguments.texts("write")))
+        return [Change(*entry) for entry in entries][-CHANGES_MAX:]  # A command has two lines.
     except UnreadableJournal:
         if since and not silent:
             raise

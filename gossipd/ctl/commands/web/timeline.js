@@ -63,6 +63,7 @@ function timelineView(cluster, doubt) {
         {class: "link more", ...toggles("timeline")},
         hidden ? `Show ${pluralize(hidden, "more row")}` : "Show fewer",
       ),
+    historyLink(cluster),
     h(
       "p",
       {class: "note"},
@@ -101,9 +102,13 @@ function timeTicks(start, end, now) {
 }
 
 function timelineRowView(cluster, row, position) {
-  const {state, members: names, tag} = row,
+  const {members: names, tag} = row,
     id = `row ${row.key}`;
-  const isOneMember = names.length === 1 && cluster.byName.has(names[0]);
+  const isOutage = row.state === "outage",
+    state = isOutage ? "failed" : row.state;
+  let label = names.length === 1 ? labelOf(cluster, names[0]) : pluralize(names.length, "member");
+  if (isOutage) label = `service ${printable(names[0])}`;
+  const isOneMember = !isOutage && names.length === 1 && cluster.byName.has(names[0]);
   const bars = row.bars.map(([start, end]) =>
     h("i", {
       class: end === null ? "lasts" : "over",
@@ -114,13 +119,13 @@ function timelineRowView(cluster, row, position) {
     "li",
     {key: row.key, class: `is-${state}${row.is_old ? " old" : ""}`, "data-anchor": "item"},
     h(
-      "button",
-      {class: "row", ...(isOneMember ? opensDetails(names[0]) : toggles(id))},
+      isOutage ? "div" : "button",
+      {class: "row", ...(!isOutage && (isOneMember ? opensDetails(names[0]) : toggles(id)))},
       h(
         "span",
         {class: "what"},
         mark(state),
-        h("b", {}, names.length === 1 ? labelOf(cluster, names[0]) : pluralize(names.length, "member")),
+        h("b", {}, label),
         tag && h("span", {class: "tag"}, printable(tag)),
       ),
       h("span", {class: "when"}, rowText(row, cluster.now)),
@@ -133,7 +138,7 @@ function timelineRowView(cluster, row, position) {
 function rowText(row, now) {
   const {state, reason, since, latest, repeats, lasts} = row,
     [lastStart, lastEnd] = row.bars.at(-1);
-  const verb = state === "trouble" ? `${printable(reason ?? "in trouble")},` : state;
+  const verb = {trouble: `${printable(reason ?? "in trouble")},`, outage: "no instance up"}[state] ?? state;
   if (repeats) return `${verb} ${repeats} times, ${lasts ? "now since" : "last at"} ${formatMoment(lastStart, now)}`;
   if (latest) return `${verb} ${formatOnset(row, now)}`;
   if (lasts) return `${verb} since ${formatMoment(since, now)}`;

@@ -20,7 +20,7 @@ MARGIN_MIN_S = 30.0  # the range of an incident includes at least this much time
 MARGIN_SHARE = 1 / 3  # or else this share of its length
 ALL_MARGIN_SHARE = 1 / 20  # the range of everything begins this share of its length early
 
-BAD_STATES = (State.FAILED, State.SUSPECT, State.TROUBLE)
+BAD_STATES = (State.OUTAGE, State.FAILED, State.SUSPECT, State.TROUBLE)
 
 
 class Range(NamedTuple):
@@ -70,7 +70,8 @@ def incidents_of(episodes: Iterable[Episode]) -> list[Incident]:
     similar: dict[Hashable, list[Episode]] = {}
     for episode in episodes:
         trouble = episode.group_id or (episode.reason if episode.state is State.TROUBLE else None)
-        similar.setdefault((episode.state, _ending(episode), trouble), []).append(episode)
+        service = episode.name if episode.state is State.OUTAGE else None
+        similar.setdefault((episode.state, _ending(episode), trouble, service), []).append(episode)
     incidents = [
         _incident(together) for alike in similar.values() for together in find_incidents(alike, attrgetter("start"))
     ]
@@ -100,7 +101,7 @@ def ranges_of(history: History, incidents: Sequence[Incident], period_start: flo
 
 
 def _incident_range(incidents: Sequence[Incident], period: Range) -> Range:
-    """Return the time around the largest recent failure, or else trouble, and around those that have followed it."""
+    """Return the time around the largest recent failure, or else trouble, those after it, and all outages."""
     now = period.end
     bad = [incident for incident in incidents if incident.state in BAD_STATES]
     recent = [incident for incident in bad if incident.start >= period.start]
@@ -112,6 +113,7 @@ def _incident_range(incidents: Sequence[Incident], period: Range) -> Range:
         return len(incident.names) / (1 + max(now - incident.start, 0.0) / WEIGHT_HALVED_S)
 
     start = max(reversed(candidates), key=weight).start
+    start = min([start, *(incident.start for incident in recent if incident.state is State.OUTAGE)])
     end = min(max(incident.end for incident in bad if incident.start >= start), now)
     margin = max((end - start) * MARGIN_SHARE, MARGIN_MIN_S)
     return Range(min(start, now) - margin, min(end + margin, now))

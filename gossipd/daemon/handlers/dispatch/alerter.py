@@ -22,14 +22,15 @@ from gossipd.core.commands import CheckPaths
 from gossipd.core.effects import Effect
 from gossipd.core.events import TROUBLE, TroubleEvent
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.dispatch.alert_record import AlertRecord
 from gossipd.daemon.handlers.dispatch.alert_tags import with_shared_tags
 from gossipd.daemon.handlers.dispatch.alert_text import trial_events, trouble_event
 from gossipd.daemon.handlers.dispatch.executor import Executor
+from gossipd.daemon.handlers.dispatch.record_file import RecordFile
 from gossipd.daemon.handlers.launch.log_text import output_tail
 from gossipd.daemon.handlers.launch.process import ProcessResult, not_run
 from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.tasks import Tasks, open_tasks
+from gossipd.model import history
 from gossipd.model.advice import advise, command
 from gossipd.model.troubles import Trouble, TroubleCause
 
@@ -99,7 +100,7 @@ class _Channel:
         self._executor = executor
         self._troubles = sources.troubles
         self._alerter = Alerter(engine.node, key, handler.once, os.urandom, engine.clock())
-        self._record = AlertRecord(self._alerter.ledger, key, sources.snapshot_path)
+        self._record = RecordFile(self._alerter.ledger, f"alerts-{key}", sources.snapshot_path)
         self._is_retrying = False  # The last run other than a test has failed.
         self._pause = trio.CancelScope()
         self._is_stopped = False
@@ -181,6 +182,13 @@ class _Channel:
         result = result or not_run("gossipd is stopping")
         if result.succeeded:
             log.info("trouble handler has run id=%s summary=%r", id, event.summary)
+            channel = f" via {self.handler.once}" if self.handler.once else ""
+            shared_log = self._engine.node.serf.shared_log
+            text = f"sent{channel}: {event.summary}"
+            if self.handler.once:
+                self._engine.run_in_core(partial(shared_log.write, history.ALERT, text))
+            else:  # Each member sends the same alert.
+                shared_log.write_locally(history.ALERT, text)
             self.fault = None
             self._engine.faults.clear(self)
         elif not self._is_stopped:

@@ -3,7 +3,8 @@
 This is the entry point of the package. ordering.py decides when a queued run may start, executor.py runs and logs it,
 and a launcher (launcher.py) starts the process. `members` handlers do not run once for each event; see reconciler.py.
 The settings of a handler, including its default timeout, are in config/handlers.py. faults.py decides when a handler
-is a fault. Events for handlers with `once` pass through standby.py first. alerter.py runs `trouble` handlers.
+is a fault. Events for handlers with `once` pass through standby.py first, and jobs.py follows their runs.
+alerter.py runs `trouble` handlers.
 launch/cancel.py describes how a running command is cancelled, and user_runs.py what survives a restart.
 """
 
@@ -32,11 +33,13 @@ from gossipd.core.events import (
     QueryEvent,
     UserEvent,
 )
+from gossipd.core.job_record import job_digest
 from gossipd.core.serf.event_history import HandlerRun
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.alerter import Alerters, AlertSources
 from gossipd.daemon.handlers.dispatch.executor import Executor, RecordStart, SaveSnapshot
 from gossipd.daemon.handlers.dispatch.file_watcher import FileWatcher
+from gossipd.daemon.handlers.dispatch.jobs import Job, Jobs
 from gossipd.daemon.handlers.dispatch.reconciler import Reconciler
 from gossipd.daemon.handlers.dispatch.standby import Standby
 from gossipd.daemon.handlers.dispatch.user_runs import UserRuns
@@ -113,7 +116,9 @@ class Dispatcher:
         self._file_watchers: list[FileWatcher] = []
         self.alerters = Alerters(engine, self._executor, alert_sources, tasks)
         self._standby = Standby(engine, readiness, tasks, self._run_once_handlers)
+        self.jobs = Jobs(engine, self._standby.candidates, alert_sources.snapshot_path, tasks)
         self._drop_warnings = Throttle()
+        self._repeat_lines = Throttle()
         self._unsafe_name_warnings = Throttle()
         self._closing = trio.Event()
         self._closed = trio.Event()
@@ -128,8 +133,22 @@ class Dispatcher:
         self.replace(handlers)
         for handler, event in self._user_runs.resume(handlers):
             self._enqueue(handler, event)
-        if any(kind in (ANY, QUERY) for handler in handlers for kind, _ in handler.filters):
-            self._tasks.start(self._launcher.resume_queries, self._report, self._engine.guard)
+        if self.jobs.by_key or any(kind in (ANY, QUERY) for handler in handlers for kind, _ in handler.filters):
+            self._tasks.start(self._resume_results)
+
+    async def _resume_results(self) -> None:
+        """Collect the results of the queries and jobs that the previous daemon has left in the handler service."""
+
+        def report(token: bytes, result: ProcessResult | None) -> None:
+            if not (job := self.jobs.of_token(token)):
+                self._report(token, result)
+            elif result:
+                results.start(job.note_result, result)
+
+        async with open_tasks(self._engine.guard) as results:
+            await self._launcher.resume_queries(report, self._engine.guard)
+        for job in list(self.jobs.by_key.values()):
+            await job.note_lost_result()
 
     def replace(self, handlers: Sequence[Handler]) -> None:
         """Use these handlers from the next event on. Queued events still run the previous ones."""
@@ -138,6 +157,8 @@ class Dispatcher:
         self._standby.set_names([handler.once for handler in handlers if handler.once])
         self._update_reconcilers()
         self.alerters.replace(() if self._closing.is_set() else handlers)
+        if not self._closing.is_set():
+            self.jobs.replace(handlers)
 
     async def confirm_handlers(self, *, has_checks: bool = False) -> None:
         """Tell the launcher to keep the current handlers and check commands even if the settings files become invalid.
@@ -216,12 +237,19 @@ class Dispatcher:
 
     def _enqueue(self, handler: Handler, event: Event) -> None:
         """Queue one run for an event other than a query, unless the script's backlog is full."""
+        job = self.jobs.of(handler)
+        if job and handler.unique and isinstance(event, UserEvent) and job.is_repeat(event):
+            line = f"once handler skipped because it has run for this payload {describe_run(handler, event)}"
+            self._repeat_lines.log(log, logging.INFO, line, handler.once, self._engine.clock())
+            return
         if not self._admit(handler):
             return
         members = event.members if isinstance(event, MemberEvent) else []
         ticket = self._executor.enqueue(handler, [member.name for member in members])
         if isinstance(event, UserEvent):
-            self._tasks.start(self._run_for_user_event, handler, self._user_runs.add(handler, event), ticket)
+            if job:
+                job.queued.add(job_digest(event))
+            self._tasks.start(self._run_for_user_event, handler, self._user_runs.add(handler, event), ticket, job)
             return
         on_start = None
         if isinstance(event, MemberEvent) and event.kind in DEPARTURES:
@@ -229,11 +257,14 @@ class Dispatcher:
             # reports their departure.
             self._engine.node.pin_departed(members)
             on_start = partial(self._engine.node.unpin_departed, members)
-        self._tasks.start(self._run, handler, event, ticket, on_start)
+        self._tasks.start(partial(self._run, job=job), handler, event, ticket, on_start)
 
-    async def _run_for_user_event(self, handler: Handler, run: HandlerRun, ticket: Ticket) -> None:
+    async def _run_for_user_event(self, handler: Handler, run: HandlerRun, ticket: Ticket, job: Job | None) -> None:
         """Execute a run, which stays in the snapshot if the daemon stops before its end."""
-        result = await self._run(handler, run.event, ticket, record=partial(self._user_runs.record_start, handler, run))
+        record = partial(self._user_runs.record_start, handler, run, job if handler.unique else None)
+        result = await self._run(handler, run.event, ticket, record=record, job=job)
+        if job:
+            job.queued.discard(job_digest(run.event))
         if result is not None and (result.succeeded or not self._engine.life.end_requested.is_set()):
             self._user_runs.finish(run)
 
@@ -244,10 +275,11 @@ class Dispatcher:
         ticket: Ticket,
         on_start: Callable[[], None] | None = None,
         record: RecordStart | None = None,
+        job: Job | None = None,
     ) -> ProcessResult | None:
         """Pass an admitted run to `Executor.run`, and remove it from the script's backlog afterwards."""
         try:
-            return await self._executor.run(handler, event, ticket, on_start, record)
+            return await self._executor.run(handler, event, ticket, on_start, record, job)
         finally:
             self._unfinished[handler.script] -= 1
 
@@ -445,6 +477,7 @@ class Dispatcher:
         self._closing.set()
         self._update_reconcilers()
         self.alerters.replace(())
+        self.jobs.stop()
         if is_shutdown and self._launcher.outlives_daemon:
             with trio.move_on_after(SHUTDOWN_WAIT_S):
                 await self._closed.wait()

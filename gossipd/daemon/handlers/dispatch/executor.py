@@ -20,6 +20,7 @@ from gossipd.core.event_filters import kind_and_name
 from gossipd.core.events import HandlerEvent, MemberEvent, QueryEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.faults import HandlerFaults
+from gossipd.daemon.handlers.dispatch.jobs import Job
 from gossipd.daemon.handlers.launch.environment import event_variables, standard_input
 from gossipd.daemon.handlers.launch.launcher import Finish, Launcher
 from gossipd.daemon.handlers.launch.log_text import abbreviate, describe_run, output_tail
@@ -112,6 +113,7 @@ class Executor:
         ticket: Ticket,
         on_start: Callable[[], None] | None = None,
         record: RecordStart | None = None,
+        job: Job | None = None,
     ) -> ProcessResult | None:
         """Wait for the runs ahead of `ticket`, call `on_start`, run the script for `event` and return its result.
 
@@ -125,16 +127,19 @@ class Executor:
                 if on_start:
                     on_start()
                 with self._engine.guard:
-                    result = await self._run_now(handler, event, record)
+                    result = await self._run_now(handler, event, record, job)
         except trio.Cancelled:
             if self._stopping and not has_waited:
                 self._never_started += 1
             raise
         return result
 
-    async def _run_now(self, handler: Handler, event: HandlerEvent, record: RecordStart | None) -> ProcessResult | None:
+    async def _run_now(
+        self, handler: Handler, event: HandlerEvent, record: RecordStart | None, job: Job | None
+    ) -> ProcessResult | None:
         """Save the snapshot, start the script and wait for it. Log and count whatever happens."""
         finish = None  # This is set once the script has started.
+        token = job.new_token() if job else b""
         try:
             if isinstance(event, QueryEvent) and handler.signers and not event.signature:
                 raise missing_signature()
@@ -149,7 +154,7 @@ class Executor:
                 handler = self._with_current_signers(handler, event)
                 finish = await self._launcher.start(handler, environment, stdin, event.token, self._claim(event))
             else:
-                finish = await self._launcher.start(handler, environment, stdin)
+                finish = await self._launcher.start(handler, environment, stdin, token)
             result = await self._wait_for_result(finish, handler, event)
             if result is None:
                 self._left_to_service += 1
@@ -158,9 +163,15 @@ class Executor:
             else:
                 self._log_result(handler, event, result.cut_to(OUTPUT_BYTES_MAX))
                 self.faults.of(handler).note_result(event, result)
+                if job:
+                    await job.note_result(result)
+                    await self._launcher.discard_result(token)
             return result
         except HandlerError as error:
             self._report_error("failed" if finish else "not started", handler, event, error)
+            if job and (handler.unique or not isinstance(error, ServiceStopped)):
+                await job.note_error()
+                await self._launcher.discard_result(token)
             return result_for_error(error)
         except trio.Cancelled:
             if finish:

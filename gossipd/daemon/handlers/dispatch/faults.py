@@ -2,7 +2,8 @@
 
 These are normal, and are not faults:
 
-* One failure of a handler for events, and failures after which it has not run for FAILURE_KEPT_S.
+* One failure of a handler for events, and failures after which it has not run for FAILURE_KEPT_S. For handlers
+  with `once`, see jobs.py.
 * An exit status of a handler for queries, which is the answer to the query.
 * A query that is refused for its signature, which any member can cause.
 * Any outcome of a command that was sent with `gossipctl exec`.
@@ -161,6 +162,8 @@ class HandlerRecord:
             advice = advise(*advice, "to run it again, run:", command("gossipctl reload"))
             self.report("stale", f"has left its file out of date: its last run {outcome}", advice)
             return
+        if self.handler.once:
+            return  # jobs.py reports the first failure.
         self.failures_in_a_row += 1
         self.last_failed_for_query = isinstance(event, QueryEvent)
         if self.failures_in_a_row >= FAILURES_MIN:

@@ -63,6 +63,9 @@ class Standby:
         assert self._once is not None
         return self._once.first(once)
 
+    def candidates(self, once: str, count: int) -> list[str]:
+        return self._once.candidates(once, count) if self._once else []
+
     def select(self, once: str, event: SharedEvent) -> SharedEvent | None:
         """Return the part of a new event, if any, for which the handlers with this name run now, and hold the rest."""
         assert self._once is not None

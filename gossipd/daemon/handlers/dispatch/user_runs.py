@@ -15,6 +15,7 @@ from gossipd.core.serf.event_history import HandlerRun
 from gossipd.core.serf.handler_runs import REJOIN_WAIT_S
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.executor import SaveSnapshot
+from gossipd.daemon.handlers.dispatch.jobs import Job
 from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX, abbreviate, describe_run
 
 # A replay does not run without a record, so it waits longer for a slow disk than other events do.
@@ -58,12 +59,18 @@ class UserRuns:
         if waiting and self._engine.node.keeps_members:
             log.info("skipped runs for user events follow if this node resumes from its snapshot count=%d", waiting)
 
-    async def record_start(self, handler: Handler, run: HandlerRun) -> bool:
-        """Save that a run starts, and return False if it must be skipped. If this is cancelled, the run still waits."""
+    async def record_start(self, handler: Handler, run: HandlerRun, job: Job | None) -> bool:
+        """Save that a run starts, and return False if it must be skipped. If this is cancelled, the run still waits.
+
+        `job` is given for a `unique` handler.
+        """
         node = self._engine.node
         if run.event.is_replay and node.keeps_members and node.may_have_cluster():
             with trio.move_on_at(self._rejoin_deadline):
                 await self._engine.wait_until(lambda: node.serf.events.has_found_cluster)
+        if job and not await job.claim(run.event):
+            log.info("once handler skipped because another member has run it %s", describe_run(handler, run.event))
+            return False
         self._runs.set_started(run, True)
         try:
             is_saved = await (self._save_snapshot(REPLAY_DISK_WAIT_S) if run.event.is_replay else self._save_snapshot())
@@ -75,6 +82,8 @@ class UserRuns:
                 "handler skipped because it may have run before the restart, as the snapshot could not be written %s",
                 describe_run(handler, run.event),
             )
+            if job:
+                await job.note_error()
             return False
         if not is_saved:
             self._engine.run_in_core(self._runs.send_mark)

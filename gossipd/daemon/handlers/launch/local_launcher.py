@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from gossipd.base.text import to_text
 from gossipd.config.handlers import Handler
+from gossipd.daemon.handlers.launch.command_log import CommandLog
 from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE, inheritable_variables
 from gossipd.daemon.handlers.launch.launcher import Finish, Launcher
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, ScriptProcess
@@ -20,7 +21,8 @@ from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
 from gossipd.daemon.system.threads import in_thread
 from gossipd.model.command_list import RunningCommand
-from gossipd.model.exec_payload import is_list_request, listed_command, run_to_cancel
+from gossipd.model.command_text import CommandText
+from gossipd.model.exec_payload import is_list_request, run_to_cancel
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.live_output import Piece, PieceRequest
 from gossipd.model.statement import run_id_of
@@ -95,17 +97,23 @@ class LocalLauncher(Launcher):
         verifier = await self.load_verifier()
         admitted = await verifier.admit(handler, variables, stdin, claim)
         query_name = to_text(admitted.get(b"SERF_QUERY_NAME", b""))
-        if run_id := run_to_cancel(query_name, stdin):
-            handlers = [handler, *await verifier.other_exec_handlers(handler, claim)]
-            return lambda timeout_s, on_near_timeout: self._commands.cancel(run_id, handlers, admitted[SIGNER_VARIABLE])
         if is_list_request(query_name, stdin):
             return lambda timeout_s, on_near_timeout: self._commands.describe()
+        signer = admitted[SIGNER_VARIABLE]
+        command_log = CommandLog(handler, claim, to_text(signer), query_name, stdin)
+        command_log.log_start()
+        if run_id := run_to_cancel(query_name, stdin):
+            handlers = [handler, *await verifier.other_exec_handlers(handler, claim)]
+            return partial(command_log.finish, lambda *_: self._commands.cancel(run_id, handlers, signer))
         spawn = partial(self._spawn, handler, admitted, stdin, token)
-        if query_name == EXEC_QUERY and (own_id := run_id_of(claim.signature)):
-            signer = to_text(admitted[SIGNER_VARIABLE])
-            command = RunningCommand(own_id, signer, int(time.time()), listed_command(stdin))
-            return self._commands.start(command, handler, spawn)
-        return spawn().finish
+        try:
+            if query_name == EXEC_QUERY and (own_id := run_id_of(claim.signature)):
+                command = RunningCommand(own_id, to_text(signer), int(time.time()), CommandText(stdin).listed())
+                return partial(command_log.finish, self._commands.start(command, handler, spawn))
+            return partial(command_log.finish, spawn().finish)
+        except HandlerError:
+            command_log.log_end("could not be started")
+            raise
 
     async def read_output(self, request: PieceRequest) -> Piece:
         return self._commands.read(request)

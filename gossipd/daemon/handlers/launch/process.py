@@ -95,6 +95,12 @@ class ProcessResult:
             return False
         return -self.status in _STOP_SIGNALS or self.status - SHELL_SIGNAL_BASE in _STOP_SIGNALS
 
+    def in_words(self) -> str:
+        """Say how the script has ended, as in "failed with status 3"."""
+        if self.timed_out:
+            return "timed out"
+        return f"failed with {self.describe().replace('=', ' ')}" if self.status else "succeeded"
+
     def describe(self) -> str:
         """Return the exit status as a log field, such as `status=3` or `signal=SIGKILL`."""
         if self.status >= 0:

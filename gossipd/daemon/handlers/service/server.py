@@ -54,6 +54,7 @@ from gossipd.daemon.log.throttle import Throttle
 from gossipd.daemon.system.systemd import Notifier
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks
+from gossipd.model.command_text import is_copy_piece
 from gossipd.model.exec_payload import is_control_request
 from gossipd.model.live_output import decode_piece_request
 
@@ -300,7 +301,8 @@ class HandlerService:
         if result.killed_by_stop_signal:
             await trio.sleep(STOP_SIGNAL_SKEW_S)  # If the service received the same signal, this wait is cancelled.
         if result.succeeded:
-            log.info("handler done %s %s after_s=%.3f", description, result.describe(), result.duration_s)
+            level = logging.DEBUG if claim and is_copy_piece(request.event[1], request.stdin) else logging.INFO
+            log.log(level, "handler done %s %s after_s=%.3f", description, result.describe(), result.duration_s)
         else:
             summary = "timed out" if result.timed_out else "failed"
             log.warning("handler %s %s %s after_s=%.3f", summary, description, result.describe(), result.duration_s)

@@ -36,7 +36,8 @@ from gossipd.daemon.handlers.signatures.used_signatures import UsedSignatures
 from gossipd.daemon.state.files import state_file
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import ConfigError
-from gossipd.model.exec_payload import logged_command
+from gossipd.model.command_text import CommandText
+from gossipd.model.copy_script import CopyStep
 from gossipd.model.handlers import EXEC_QUERY
 from gossipd.model.ssh_keys import key_fingerprint, parse_certificate, split_field, type_of
 from gossipd.model.ssh_signatures import ARMORED_BYTES_MAX, SshSignature, parse_ssh_signature
@@ -147,15 +148,16 @@ class Verifier:
                 await self._yield_to(other, line, statement.signed, signature, tried)
         await in_thread(self._used.use, line, statement.signed, handler)
 
-        fields = f"signer={signer.name!r} key={key_fingerprint(signer.key)}"
+        fields = f"key={key_fingerprint(signer.key)}"
         if certificate := parse_certificate(identity):
             fields += f" principal={quoted(signer.principal)} serial={certificate.serial}"
             fields += f" authority={key_fingerprint(certificate.authority)}"
         fields += f" input_sha256={statement.input_sha256}"
-        if query_name == EXEC_QUERY:
-            fields += f" id={run_id_of(line)} {logged_command(stdin)}"
-        script = abbreviate(handler.script)
-        log.info("signature accepted script=%r event=query:%s %s", script, query_name[:LOGGED_CHARACTERS_MAX], fields)
+        fields += f" script={abbreviate(handler.script)!r} event=query:{query_name[:LOGGED_CHARACTERS_MAX]}"
+        if query_name != EXEC_QUERY:
+            log.info("signature accepted signer=%r %s", signer.name, fields)
+        elif (command := CommandText(stdin)).copy_step is not CopyStep.PIECE:
+            log.info("signature accepted signer=%r %s id=%s %s", signer.name, command.logged(), run_id_of(line), fields)
         return signer
 
     async def _identify(

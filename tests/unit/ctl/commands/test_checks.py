@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.client.operations.copy_script import Copy, whole_payload
+from gossipd.model.copy_script import Copy, whole_payload
 from gossipd.model.file_checks import NAME_END_LENGTH_MAX
 from tests.support.require import need_program
 

@@ -36,6 +36,7 @@ def a_quiet_backend() -> Backend:
         "health": Fake(status_line=lambda: "3 members"),
         "seeds": Fake(report=lambda with_secrets: {}, pending=lambda with_secrets: {}),
         "handler_failures": dict,
+        "reset_failed": None,
         "unsaved_tags_reason": str,
         "address": Fake(waiting_for="", origin="set by network.bind"),
         "readiness": FakeReadiness(str),

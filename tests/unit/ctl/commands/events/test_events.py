@@ -76,7 +76,7 @@ def test_past_events_as_json_stop_at_the_count(ctl, machine):
     [
         (["--type=member-join,isolated", "--type=trouble"], "member-join isolated trouble"),
         (
-            [],
+            ["--json"],
             "member-join member-leave member-failed member-update member-reap "
             "isolated reconnected trouble trouble-over",
         ),
@@ -490,6 +490,6 @@ def test_a_time_without_a_year_is_on_the_latest_such_date(typed, dated):
 def test_since_accepts_the_time_that_the_command_prints(ctl, machine, monkeypatch):
     monkeypatch.setattr(events, "time", lambda: LOCAL_MORNING)
     passed = []
-    monkeypatch.setattr(journal, "read_events", lambda since, *_, kinds: passed.append(since) or [])
+    monkeypatch.setattr(journal, "read_events", lambda since, *_, **__: passed.append(since) or [])
     ctl("events", "--since", event_lines.change_line(LOCAL_MORNING, {"event": "", "member": ""}).strip())
     assert passed == [f"--since=@{LOCAL_MORNING:.6f}"]

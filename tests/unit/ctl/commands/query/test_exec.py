@@ -17,7 +17,6 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.client.calls import BODY_BYTES_MAX
-from gossipd.client.operations.copy_script import FILE_BYTES_MAX
 from gossipd.client.operations.signing_errors import (
     KeygenFailed,
     KeygenMissing,
@@ -30,6 +29,7 @@ from gossipd.ctl.commands.query import fold_view, plain
 from gossipd.ctl.commands.query.resume import PAYLOAD_SHOWN_BYTES_MAX
 from gossipd.ctl.commands.query.signing_advice import signing_failure
 from gossipd.ctl.commands.query.stray_input import StrayInput
+from gossipd.model.copy_script import FILE_BYTES_MAX
 from gossipd.model.exec_payload import INPUT_BYTES_MAX
 from tests.support.paths import ROOT
 from tests.support.processes import WAIT_S, wait_until

@@ -52,6 +52,7 @@ LEVELS = {
     "split": (WARNING, WARNING),
     "starting": (WARNING, WARNING),
     "stranger": (OK, OK),
+    "job": (WARNING, WARNING),
     "source": (WARNING, WARNING),
     "subsystem": (WARNING, WARNING),
     "tcp": (WARNING, WARNING),

@@ -41,7 +41,9 @@ def test_the_page_gets_bytes_that_are_not_utf_8_as_gossipctl_prints_them():
 def test_the_summary_of_the_cluster():
     members = [member("a"), member("b", "failed"), member("c", "suspect"), member("d", "suspect")]
     found = sent(members, [trouble("isolated", since=-5)], live=False)
-    assert {key: found[key] for key in found.keys() - {"groups", "timeline", "members", "services", "tags"}} == {
+    assert {
+        key: found[key] for key in found.keys() - {"groups", "timeline", "history", "members", "services", "tags"}
+    } == {
         "live": False,
         "now": ms(0),
         "node": "a",
@@ -241,7 +243,9 @@ def test_a_range_has_at_most_200_rows_and_a_row_200_bars():
         changes += [change(start + 40, "trouble", "a"), change(start + 50, "trouble-over", "a")]
     shown = sent([], changes=changes)["timeline"]["ranges"]["all"]
     assert (len(shown["rows"]), shown["rows_omitted"], shown["rows"][0]["members"]) == (200, 3, ["m201"])
-    (row,) = sent([], changes=[one for one in changes if one.names == ["a"]])["timeline"]["ranges"]["all"]["rows"]
+    (row,) = sent([], changes=[one for one in changes if one.fields["member"] == ["a"]])["timeline"]["ranges"]["all"][
+        "rows"
+    ]
     assert (row["repeats"], row["ending"], len(row["bars"]), row["bars"][-1]) == (202, "over", 200, [ms(-60), ms(-50)])
 
 

@@ -177,7 +177,9 @@ def test_a_trouble_is_not_over_if_its_member_was_failed_when_it_ended(failure, e
     ]
     for start in (-500, -5):  # failures that have nothing to do with it
         changes += [change(start, "member-failed", "v"), change(start + 2, "member-join", "v")]
-    found = episodes(reading(), changes=sorted(changes), fields=("name", "state", "ending"))
+    found = episodes(
+        reading(), changes=sorted(changes, key=lambda one: one.about_members()), fields=("name", "state", "ending")
+    )
     assert found == [("v", "trouble", ending), ("w", "trouble", "over"), *[("v", "failed", "over")] * 3]
 
 

@@ -37,8 +37,9 @@ def test_the_newest_events_of_the_journal_are_read_and_returned_oldest_first(ctl
         shared | {"__REALTIME_TIMESTAMP": "3000000", "GOSSIPD_MEMBER": ["b", "c"]},
         shared | {"__REALTIME_TIMESTAMP": "2000000", "GOSSIPD_MEMBER": "a", "GOSSIPD_REASON": "why"},
     )
-    assert read_changes(parse(["web"])) == [(2, "trouble", ["a"], "why"), (3, "trouble", ["b", "c"], None)]
-    assert {"--reverse", "--lines=5000"} <= set(machine.calls("journalctl")[-1])
+    changes = [change.about_members() for change in read_changes(parse(["web"]))]
+    assert changes == [(2, "trouble", ["a"], "why"), (3, "trouble", ["b", "c"], None)]
+    assert {"--reverse", "--lines=10000"} <= set(machine.calls("journalctl")[-1])
 
 
 def test_the_local_journal_is_not_read_for_a_remote_daemon(machine):

@@ -15,7 +15,7 @@ from gossipd.core.alerting.keepers import KEEPERS
 from gossipd.core.alerting.view import STARTUP_S
 from gossipd.core.commands import SetTags
 from gossipd.core.serf.config import SerfConfig
-from gossipd.daemon.handlers.dispatch import alert_record, alert_text, alerter
+from gossipd.daemon.handlers.dispatch import alert_text, alerter, record_file
 from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
 from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.readiness import ViewReadiness
@@ -37,7 +37,7 @@ FULL = Fault(TroubleCause.DISK, "the disk is full", ())
 
 @pytest.fixture(autouse=True)
 def without_threads(monkeypatch):
-    monkeypatch.setattr(alert_record, "in_thread", call_without_thread)
+    monkeypatch.setattr(record_file, "in_thread", call_without_thread)
 
 
 class Machine(Daemon):

@@ -49,8 +49,8 @@ async def test_a_signed_query_runs_once_and_is_logged_with_its_signer(machine, w
     async with machine.daemon(with_service) as daemon:
         assert await daemon.refusal(WHO, signature) == "this signature has been used before"
     assert [line for line in caplog.messages if line.startswith("signature accepted")] == [
-        f"signature accepted script={EVAL!r} event=query:exec signer='alice' key={key.fingerprint} "
-        f"input_sha256={sha256(WHO).hexdigest()} id=0123456789abcdef command='echo $GOSSIPD_SIGNER'"
+        f"signature accepted signer='alice' command='echo $GOSSIPD_SIGNER' id=0123456789abcdef key={key.fingerprint} "
+        f"input_sha256={sha256(WHO).hexdigest()} script={EVAL!r} event=query:exec"
     ]
 
 
@@ -202,8 +202,8 @@ async def test_only_the_start_of_a_command_is_logged_and_no_other_payload(machin
     async with machine.daemon(False) as daemon:
         for name in ("exec", "deploy"):
             assert await daemon.ask(payload, a_key().sign(payload, query=name), name) == (0, "")
-    assert caplog.messages[0].endswith(f" command='{shown}' (cut: 6 more bytes)")
-    assert caplog.messages[1].endswith(sha256(payload).hexdigest())
+    assert f" command='{shown}' (cut: 6 more bytes) " in caplog.messages[0] and "secret" not in caplog.text
+    assert sha256(payload).hexdigest() in caplog.messages[3] and "xxxxxx" not in "".join(caplog.messages[3:])
 
 
 # --- several handlers

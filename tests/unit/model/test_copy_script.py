@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from gossipd.client.operations.copy_script import Copy, whole_payload
-from gossipd.model.exec_payload import logged_command
+from gossipd.model.command_text import CommandText
+from gossipd.model.copy_script import Copy, whole_payload
 
 
 @pytest.fixture(params=["sh", "bash"])
@@ -62,6 +62,8 @@ def test_a_write_that_fails_leaves_the_old_file(copy, tmp_path):
 
 def test_the_log_has_the_destination_and_the_size_but_never_the_content():
     payload = whole_payload(Copy("/it's", "name", 0o644, b"secret"))
-    assert logged_command(payload).startswith("input_bytes=6 command=") and "dest=" in logged_command(payload)
-    unrecognized = logged_command(payload + b"id")
+    assert (
+        CommandText(payload).logged().startswith("input_bytes=6 command=") and "dest=" in CommandText(payload).logged()
+    )
+    unrecognized = CommandText(payload + b"id").logged()
     assert unrecognized.startswith("command=") and "c2VjcmV0" not in unrecognized

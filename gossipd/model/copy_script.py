@@ -21,12 +21,13 @@ and a random part. A background job watches it, and removes it if the pieces sto
 
 from __future__ import annotations
 
+import re
+from enum import Enum, auto
 from hashlib import sha256
-from shlex import quote
+from shlex import quote, split
 from typing import NamedTuple
 
 from gossipd.base.text import to_bytes
-from gossipd.files.links import LINKS_MAX
 from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, compose_with_argument
 from gossipd.model.file_checks import NAME_END_LENGTH_MAX, PLAIN_CHARACTERS, UNIT_SUFFIXES, check_shell
 
@@ -34,6 +35,8 @@ FILE_BYTES_MAX = 16 << 20  # each member holds the pieces in memory, and the sen
 PIECE_BYTES = INPUT_BYTES_MAX
 STAGE_IDLE_S = 300  # a member removes the pieces of a copy when no further one has arrived for this long
 LOCK_WAIT_S = 30  # a copy then goes on without the lock, because any user who can read the directory can hold it
+LINKS_MAX = 40  # Linux follows no more symbolic links than this.
+RECOGNIZED_LENGTH_MAX = 32_000  # a longer script is logged like any other command
 PRIVATE_KEY_PATTERN = "-----BEGIN [A-Z0-9 ]{0,20}PRIVATE KEY|PuTTY-User-Key-File-[0-9]"  # for Python and for grep -E
 
 # After `resolve PATH`, the working directory is $here, and $file is a name in it that is not a link.
@@ -341,6 +344,41 @@ cat >>"$stage/data" || {{ rm -r "$stage"; exit 1; }}
 """
 
 
+_WHOLE = _FROM_ARGUMENT + _LOCATE + _LOCK + _OPEN + _MAKE_WORK + _WRITE
+_OFFER = _BY_DIGEST + _LOCATE + _LOCK + _OPEN + _END_IF_DIFFERENT + _MAKE_WORK
+_FIRST_PIECE = _NAME_STAGE + _MAKE_STAGE + _APPEND
+_NEXT_PIECE = _NAME_STAGE + _FIND_STAGE + _APPEND
+_INSTALL = _BY_DIGEST + _FROM_STAGE + _LOCATE + _LOCK + _OPEN + _MAKE_WORK + _WRITE
+_SMALL_DIFF = _FROM_ARGUMENT + _LOCATE + _OPEN + _DIFF
+_LARGE_DIFF = _BY_DIGEST + _LOCATE + _OPEN + _DIFF
+
+# These match the start of a script, which only assigns literal values to the known variables.
+_HOME = '"${HOME:?}"'
+_WORD = r"""(?:[\w@%+=:,./-]|'[^']*'|"'")*"""
+_PIECE_START = re.compile(r"# gossipctl copy, piece \d+ of \d+\nid=\w+ room=\d+ idle_max=\d+\nset -e\n")
+_START = re.compile(
+    rf"# gossipctl copy(?: --diff)?\ndest=({re.escape(_HOME)})?({_WORD} name={_WORD} mode=\d+ size=\d+"
+    rf"(?: (?:in_place|backup|check\d+|digest|id|obstacle|allow_private|private_key|bytes_max)={_WORD})*)\nset -e\n"
+)
+
+
+class CopyStep(Enum):
+    WHOLE = auto()
+    OFFER = auto()
+    PIECE = auto()
+    INSTALL = auto()
+    DIFF = auto()
+
+
+_STEPS = {
+    _WHOLE: CopyStep.WHOLE,
+    _OFFER: CopyStep.OFFER,
+    _INSTALL: CopyStep.INSTALL,
+    _SMALL_DIFF: CopyStep.DIFF,
+    _LARGE_DIFF: CopyStep.DIFF,
+}
+
+
 class Copy(NamedTuple):
     """A file, and how members install it."""
 
@@ -363,13 +401,12 @@ class Copy(NamedTuple):
 
 def whole_payload(copy: Copy) -> bytes:
     """Return a payload for exec that carries the content and installs it."""
-    script = _script(copy, _FROM_ARGUMENT + _LOCATE + _LOCK + _OPEN + _MAKE_WORK + _WRITE)
-    return compose_with_argument(script, copy.content)
+    return compose_with_argument(_script(copy, _WHOLE), copy.content)
 
 
 def offer_payload(copy: Copy) -> bytes:
     """Return a payload that precedes the pieces. A member needs them unless it fails, or its output `is_unchanged`."""
-    return _script(copy, _BY_DIGEST + _LOCATE + _LOCK + _OPEN + _END_IF_DIFFERENT + _MAKE_WORK)
+    return _script(copy, _OFFER)
 
 
 def is_unchanged(output: bytes) -> bool:
@@ -381,14 +418,14 @@ def piece_payload(copy: Copy, run_id: str, number: int) -> bytes:
     """Return a payload that appends a piece to the stage of a run. The one with the number 1 creates the stage."""
     room = len(copy.content) + PIECE_BYTES
     values = _assignments(id=run_id, room=room, idle_max=STAGE_IDLE_S)
-    stage = _NAME_STAGE + (_MAKE_STAGE if number == 1 else _FIND_STAGE)
-    script = f"# gossipctl copy, piece {number} of {copy.piece_count}\n{values}\nset -e\n{stage}{_APPEND}"
+    body = _FIRST_PIECE if number == 1 else _NEXT_PIECE
+    script = f"# gossipctl copy, piece {number} of {copy.piece_count}\n{values}\nset -e\n{body}"
     return compose_payload(to_bytes(script), copy.content[(number - 1) * PIECE_BYTES : number * PIECE_BYTES])
 
 
 def install_payload(copy: Copy, run_id: str) -> bytes:
     """Return a payload that removes the stage of a run, and installs its content if that has the right digest."""
-    return _script(copy, _BY_DIGEST + _FROM_STAGE + _LOCATE + _LOCK + _OPEN + _MAKE_WORK + _WRITE, id=run_id)
+    return _script(copy, _INSTALL, id=run_id)
 
 
 def diff_payload(copy: Copy, allow_private: bool) -> bytes:
@@ -399,7 +436,7 @@ def diff_payload(copy: Copy, allow_private: bool) -> bytes:
         obstacle = "the new file is binary" if b"\0" in copy.content else ""
     script = _script(
         copy._replace(checks=()),
-        (_BY_DIGEST if copy.needs_pieces else _FROM_ARGUMENT) + _LOCATE + _OPEN + _DIFF,
+        _LARGE_DIFF if copy.needs_pieces else _SMALL_DIFF,
         title="copy --diff",
         obstacle=obstacle,
         allow_private=allow_private,
@@ -409,10 +446,22 @@ def diff_payload(copy: Copy, allow_private: bool) -> bytes:
     return script if copy.needs_pieces else compose_with_argument(script, copy.content)
 
 
+def recognize_copy(script: str) -> tuple[CopyStep | None, dict[str, str]]:
+    """Return the step and the values of a script from this module. A script that differs in any way has no step."""
+    if start := _PIECE_START.match(script):
+        return CopyStep.PIECE if script[start.end() :] in (_FIRST_PIECE, _NEXT_PIECE) else None, {}
+    if len(script) > RECOGNIZED_LENGTH_MAX or not (start := _START.match(script)):
+        return None, {}
+    values = dict(word.split("=", 1) for word in split(("dest=~" if start[1] else "dest=") + start[2]))
+    functions = _functions(tuple(value for key, value in values.items() if key.startswith("check")))
+    rest = script[start.end() :]
+    return _STEPS.get(rest[len(functions) :]) if rest.startswith(functions) else None, values
+
+
 def _script(copy: Copy, body: str, title: str = "copy", **more: str | int) -> bytes:
     """Return `body` with its values and functions. The values come first, because the log has only the beginning."""
     destination = copy.destination
-    path = '"${HOME:?}"' + quote(destination[1:]) if destination.startswith("~/") else quote(destination)
+    path = _HOME + quote(destination[1:]) if destination.startswith("~/") else quote(destination)
     values = _assignments(
         name=copy.name,
         mode=f"{copy.mode:o}",
@@ -423,9 +472,12 @@ def _script(copy: Copy, body: str, title: str = "copy", **more: str | int) -> by
         digest=sha256(copy.content).hexdigest() if copy.needs_pieces else "",  # it could give a short secret away
         **more,
     )
+    return to_bytes(f"# gossipctl {title}\ndest={path} {values}\nset -e\n{_functions(copy.checks)}{body}")
+
+
+def _functions(checks: tuple[str, ...]) -> str:
     limits = _assignments(links=LINKS_MAX, lock_wait=LOCK_WAIT_S)
-    functions = _RESOLVE + (_check_functions(copy.checks) if copy.checks else "check=\n")
-    return to_bytes(f"# gossipctl {title}\ndest={path} {values}\nset -e\n{limits}\n{functions}{body}")
+    return f"{limits}\n{_RESOLVE}" + (_check_functions(checks) if checks else "check=\n")
 
 
 def _check_functions(checks: tuple[str, ...]) -> str:

@@ -12,8 +12,9 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from gossipd.client.operations import copy_script
-from gossipd.client.operations.copy_script import (
+from gossipd.model import copy_script
+from gossipd.model.command_text import CommandText
+from gossipd.model.copy_script import (
     PIECE_BYTES,
     STAGE_IDLE_S,
     Copy,
@@ -24,7 +25,7 @@ from gossipd.client.operations.copy_script import (
     piece_payload,
     whole_payload,
 )
-from gossipd.model.exec_payload import LOGGED_COMMAND_BYTES_MAX, logged_command
+from gossipd.model.exec_payload import LOGGED_COMMAND_BYTES_MAX
 from tests.support.disks import small_disk
 from tests.support.processes import wait_until
 from tests.support.require import need_program, need_root
@@ -286,9 +287,9 @@ def test_only_old_stages_are_swept_and_that_of_another_user_is_not_used(run, run
 
 def test_no_version_logs_the_content():
     copy = SMALL._replace(content=b"aaaaaa", checks=("my check",))
-    assert "my check" in logged_command(whole_payload(copy))
+    assert "my check" in CommandText(whole_payload(copy)).logged()
     for payload in whole_payload(copy), diff_payload(copy, False):
-        assert payload.index(b"YWFh") > LOGGED_COMMAND_BYTES_MAX and "YWFh" not in logged_command(payload)
+        assert payload.index(b"YWFh") > LOGGED_COMMAND_BYTES_MAX and "YWFh" not in CommandText(payload).logged()
     for number in 1, 2:
         payload = piece_payload(LARGE._replace(content=b"a" * 2 * PIECE_BYTES), "0" * 16, number)
-        assert payload.index(b"YWFh") > 200 and "YWFh" not in logged_command(payload)
+        assert payload.index(b"YWFh") > 200 and "YWFh" not in CommandText(payload).logged()

@@ -1,0 +1,21 @@
+"""`gossipctl reset-failed`: ends the trouble of a failed `once` handler, without running it."""
+
+from __future__ import annotations
+
+from gossipd.ctl.cli.arguments import Arguments, UsageError
+from gossipd.ctl.connection import connect
+from gossipd.ctl.text.output import CommandFailed, Exit, show
+
+
+def run(arguments: Arguments) -> int:
+    if arguments.words == [""]:
+        raise UsageError("the name is empty")
+    name = arguments.words[0] if arguments.words else ""
+    with connect(arguments) as client:
+        names = client.reset_failed(name)
+    if not names:
+        what = f"no job named {name!r}" if name else "no job"
+        error = f"{what} has failed on this member. To see where one has, run:"
+        raise CommandFailed(Exit.NO_MATCH, error, "gossipctl status")
+    show(arguments, {"names": names}, f"reset: {', '.join(names)}\n")
+    return Exit.OK

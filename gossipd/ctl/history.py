@@ -1,0 +1,82 @@
+"""Reads the history that `gossipctl events --since` and `gossipctl web` show, with one entry for each fact."""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from gossipd.ctl import journal
+from gossipd.ctl.cli.arguments import Arguments
+from gossipd.model.history import COMMAND, COMMAND_OVER, SENTENCE_KINDS
+
+KINDS = (*journal.EVENT_KINDS, *SENTENCE_KINDS)
+NO_RESULT = "no result: still running, or cut short"
+HANDLER_SERVICE: tuple[str, ...] = ("_UID=0", "SYSLOG_IDENTIFIER=gossipd-handlers")
+
+Entry = tuple[float, dict[str, Any]]
+"""The Unix time and the fields, as `journal.read_events` yields them."""
+
+
+def read_journal(
+    arguments: Arguments, *options: str, kinds: tuple[str, ...] = KINDS, silent: bool = False
+) -> Iterator[Entry]:
+    """Yield the entries of the selected daemon for `as_history`. The rest is as for `journal.read_events`.
+
+    In the packages, only root's entries about commands count, because the daemon is not trusted with signatures.
+    """
+    daemon = (journal.daemon_match(arguments),)
+    kinds_by_writer: dict[tuple[str, ...], list[str]] = {}
+    for kind in kinds:
+        writer = HANDLER_SERVICE if kind == COMMAND and journal.is_packaged_daemon(arguments) else daemon
+        kinds_by_writer.setdefault(writer, []).extend([COMMAND, COMMAND_OVER] if kind == COMMAND else [kind])
+    matches = []
+    for writer, written in kinds_by_writer.items():
+        matches += ["+", *writer, *(f"GOSSIPD_EVENT={kind}" for kind in written)]
+    return journal.read_events(*options, *matches[1:], kinds=(), silent=silent)
+
+
+def as_history(entries: Iterable[Entry], hides_arguments: bool = False) -> Iterator[Entry]:
+    """Yield the entries, which are sorted by time, with the result of each command moved into the one of its start."""
+    for moment, fields in _with_results(entries):
+        if fields["event"] == COMMAND:
+            fields["reason"] = _describe_command(fields, hides_arguments)
+        yield moment, fields
+
+
+def _with_results(entries: Iterable[Entry]) -> Iterator[Entry]:
+    waiting: deque[Entry] = deque()
+    running: dict[str, list[dict[str, Any]]] = {}  # Several handlers may run one command.
+    for moment, fields in entries:
+        run = f"{fields.get('id')} {fields.get('user')}"
+        if fields["event"] != COMMAND_OVER:
+            waiting.append((moment, fields))
+            if fields["event"] == COMMAND:
+                running.setdefault(run, []).append(fields)
+        elif running.get(run):
+            running[run].pop()["result"] = fields.get("result")
+        else:  # It has started before the period.
+            waiting.append((moment, fields | {"event": COMMAND}))
+        while waiting and (waiting[0][1]["event"] != COMMAND or "result" in waiting[0][1]):
+            yield waiting.popleft()
+    yield from waiting
+
+
+def _describe_command(fields: dict[str, Any], hides_arguments: bool) -> str:
+    command = str(fields.get("command", ""))
+    if hides_arguments:
+        program, _, rest = command.partition(" ")
+        command = program + (" ..." if rest else "") if re.fullmatch(r"[\w./-]+", program) else "..."
+    # The command comes last, so that its text cannot pass for a result.
+    return f"{fields.get('signer')} on {fields.get('member')} ({fields.get('result') or NO_RESULT}): {command}"
+
+
+def entry_json(moment: float, fields: dict[str, Any]) -> dict[str, object]:
+    """Return the CHANGE of docs/json.md."""
+    record = journal.change_json(moment, fields)
+    if fields["event"] == COMMAND:
+        record |= {key: fields.get(key) for key in ("id", "signer", "command", "result")}
+    elif "service" in fields:
+        record["service"] = fields["service"]
+    return record

@@ -1,0 +1,231 @@
+"""Follows the runs of the `once` handlers for events, which no other member repeats.
+
+core/once.py picks the member that runs such a *job*. The members share a record of its runs, in the way of the ledgers
+of alerts, for two purposes:
+
+* Before it runs a `unique` handler, a member asks whether another one has started it for the same payload.
+* A failed run is a fault of its member until a later run has ended on any member, or until it is reset.
+"""
+
+from __future__ import annotations
+
+import os
+import zlib
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from math import inf
+from random import uniform
+
+import trio
+
+from gossipd.base.text import format_duration
+from gossipd.config.handlers import Handler
+from gossipd.core.alerting.keepers import KEEPERS
+from gossipd.core.events import MEMBERS, TROUBLE, UserEvent
+from gossipd.core.job_record import JobRecord, job_digest
+from gossipd.core.serf.ledger_exchange import TIMEOUT_S, SharedLedger
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.handlers.dispatch.faults import OUTPUT_ADVICE
+from gossipd.daemon.handlers.dispatch.record_file import RecordFile
+from gossipd.daemon.handlers.launch.process import ProcessResult
+from gossipd.daemon.health.faults import Fault
+from gossipd.daemon.tasks import Tasks
+from gossipd.errors import WireError
+from gossipd.model import history
+from gossipd.model.advice import advise, command
+from gossipd.model.troubles import TroubleCause
+
+ASKS_MAX = 8  # A member asks so often while another one is asking too, and then runs the job.
+PAUSE_S = 1.0  # The longest pause between those attempts.
+REVIEW_S = 10.0  # While a member shows a failure, it asks this often for later runs.
+NOT_RUN = "could not be carried out"
+NO_RESULT = "has no result, because gossipd or the machine stopped"
+
+Candidates = Callable[[str, int], list[str]]
+"""Returns up to so many of the first members that have a `once` name."""
+
+
+class Job:
+    """The record of one handler, which survives an edit of its script."""
+
+    def __init__(self, engine: Engine, key: str, handler: Handler, candidates: Candidates, snapshot_path: str) -> None:
+        self.handler = handler
+        self.queued: set[str] = set()  # The digests of the events whose `unique` runs wait or run here.
+        self._engine = engine
+        self._key = key
+        self._candidates = candidates
+        self._record = JobRecord()
+        self._file = RecordFile(self._record, key, snapshot_path)
+        self._is_asking = False
+        self._is_stopped = False
+        self._awaits_earlier_run = False  # The previous daemon has left a run without a result.
+        self._loaded = trio.Event()
+        self._changed = trio.Event()
+
+    @property
+    def failure(self) -> str:
+        """How the last run has failed, if that was on this member."""
+        return self._record.last.failure if self._record.last.member == self._engine.node.name else ""
+
+    def new_token(self) -> bytes:
+        """Return a token under which the handler service keeps a result for the next daemon."""
+        return f"{self._key} {os.urandom(8).hex()}".encode()
+
+    async def run(self) -> None:
+        """Keep the fault and the file in step with the record, until `stop` is called."""
+        await self._file.load()
+        self._awaits_earlier_run = self._record.is_running
+        self._loaded.set()
+        if not self._is_stopped:
+            self._engine.node.ledger_exchange.responders[self._key] = self._respond
+        while not self._is_stopped:
+            self._changed = trio.Event()
+            self._update_fault()
+            await self._file.save()
+            with trio.move_on_after(REVIEW_S if self.failure else inf) as pause:
+                await self._changed.wait()
+            if pause.cancelled_caught:
+                await self._exchange()
+        self._engine.faults.clear(self)
+
+    def stop(self) -> None:
+        self._is_stopped = True
+        self._engine.node.ledger_exchange.responders.pop(self._key, None)
+        self._changed.set()
+
+    def is_repeat(self, event: UserEvent) -> bool:
+        return job_digest(event) in self.queued or job_digest(event) in self._record.started
+
+    async def claim(self, event: UserEvent) -> bool:
+        """Return False if a member has started the job for this event. Otherwise tell them that this one does."""
+        engine = self._engine
+        await self._loaded.wait()
+        with trio.move_on_after(TIMEOUT_S):
+            await engine.wait_until(lambda: not engine.node.is_adding_members)
+        for _ in range(ASKS_MAX):
+            self._is_asking = True
+            is_contended = await self._exchange()
+            self._is_asking = False
+            if not is_contended:
+                break
+            await trio.sleep(uniform(0, PAUSE_S))
+        if job_digest(event) in self._record.started:
+            return False
+        if engine.life.end_requested.is_set():  # The members may not have been asked. The next daemon resumes the run.
+            await trio.sleep_forever()
+        self._awaits_earlier_run = False
+        self._record.note_start(job_digest(event), engine.wall(engine.clock()))
+        await self._file.save()
+        await self._exchange()
+        return True
+
+    async def note_result(self, result: ProcessResult) -> None:
+        duration = f" after {format_duration(result.duration_s)}" if result.duration_s >= 1 else ""
+        await self._note_end("" if result.succeeded else result.in_words(), result.in_words() + duration)
+
+    async def note_error(self) -> None:
+        await self._note_end(NOT_RUN, NOT_RUN)
+
+    async def note_lost_result(self) -> None:
+        """Count a run of the previous daemon as failed if the handler service has not had its result."""
+        await self._loaded.wait()
+        if self._awaits_earlier_run:
+            await self._note_end(NO_RESULT, NO_RESULT)
+
+    async def _note_end(self, failure: str, outcome: str) -> None:
+        await self._loaded.wait()
+        self._awaits_earlier_run = False
+        self._record.is_running = False
+        await self._set_last(failure, f"ran {self.handler.once}, which {outcome}")
+
+    async def reset(self) -> None:
+        await self._set_last("", f"had the failure of {self.handler.once} reset by hand, without a run")
+
+    async def _set_last(self, failure: str, text: str) -> None:
+        engine = self._engine
+        is_news = self.handler.unique or failure != self._record.last.failure
+        self._record.note_end(engine.node.name, failure, engine.wall(engine.clock()))
+        self._update_fault()
+        self._changed.set()
+        if is_news:  # Other handlers may run many times a second.
+            engine.run_in_core(partial(engine.node.serf.shared_log.write, history.JOB, text))
+            await self._file.save()
+
+    def _update_fault(self) -> None:
+        engine = self._engine
+        if self._is_stopped or not self.failure:
+            engine.faults.clear(self)
+            return
+        name = self.handler.once
+        cause = TroubleCause.JOB if self.handler.unique else TroubleCause.HANDLER
+        advice = advise(*OUTPUT_ADVICE, "to dismiss the failure, run:", command(f"gossipctl reset-failed {name}"))
+        age_s = max(engine.wall(engine.clock()) - self._record.last.time / 1000, 0.0)
+        engine.faults.report(self, Fault(cause, f"the last run of the job {name} {self.failure}", advice), age_s=age_s)
+
+    async def _exchange(self) -> bool:
+        """Merge the record with those of the first members. Return True if one of them is about to claim a run."""
+        node = self._engine.node
+        names = [name for name in self._candidates(self.handler.once, KEEPERS) if name != node.name]
+        replies: list[SharedLedger | None] = []
+        for member in filter(None, map(node.member, names)):
+            self._engine.run_in_core(partial(node.ledger_exchange.start, member, self._shared(), replies.append))
+        with trio.move_on_after(TIMEOUT_S):
+            await self._engine.wait_until(lambda: len(replies) == len(names))
+        for reply in filter(None, replies):
+            with suppress(WireError):
+                self._respond(reply)
+        return any(reply and reply.is_busy for reply in replies)
+
+    def _respond(self, request: SharedLedger) -> SharedLedger:
+        self._record.merge(request.ledger, is_from_peer=True)
+        self._changed.set()
+        return self._shared()
+
+    def _shared(self) -> SharedLedger:
+        return SharedLedger(self._key, self._record.encode(), self._is_asking)
+
+
+class Jobs:
+    """Has a `Job` for each handler with `once` that runs for member events or user events."""
+
+    def __init__(self, engine: Engine, candidates: Candidates, snapshot_path: str, tasks: Tasks) -> None:
+        self._new_job = partial(Job, engine, candidates=candidates, snapshot_path=snapshot_path)
+        self._tasks = tasks
+        self.by_key: dict[str, Job] = {}
+
+    def replace(self, handlers: Sequence[Handler]) -> None:
+        counts: Counter[str] = Counter()
+        earlier = self.by_key
+        self.by_key = {}
+        for handler in handlers:
+            if handler.once and any(kind not in (MEMBERS, TROUBLE) for kind, _ in handler.filters):
+                name = f"job.{handler.once}-{zlib.crc32(ascii(sorted(map(tuple, handler.filters))).encode()):08x}"
+                counts[name] += 1
+                key = f"{name}-{counts[name]}"
+                if key not in earlier:
+                    earlier[key] = self._new_job(key, handler)
+                    self._tasks.start(earlier[key].run)
+                self.by_key[key] = earlier.pop(key)
+                self.by_key[key].handler = handler
+        for job in earlier.values():
+            job.stop()
+
+    def stop(self) -> None:
+        """End the tasks. Results that arrive afterwards are still recorded."""
+        for job in self.by_key.values():
+            job.stop()
+
+    def of(self, handler: Handler) -> Job | None:
+        return next((job for job in self.by_key.values() if job.handler == handler), None)
+
+    def of_token(self, token: bytes) -> Job | None:
+        return self.by_key.get(token.partition(b" ")[0].decode(errors="replace"))
+
+    async def reset(self, once: str) -> list[str]:
+        """End this member's failures of the jobs with this name, or of all if it is "". Return their names."""
+        failed = [job for job in self.by_key.values() if job.failure and once in ("", job.handler.once)]
+        for job in failed:
+            await job.reset()
+        return sorted({job.handler.once for job in failed})

@@ -1,0 +1,53 @@
+"""Keeps the ledger of a `trouble` handler, or the record of a job, in a file."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from contextlib import suppress
+
+import trio
+
+from gossipd.core.alerting.ledger import Ledger
+from gossipd.core.job_record import JobRecord
+from gossipd.daemon.state.files import read_small_file, replace_file
+from gossipd.daemon.state.snapshot import DISK_WAIT_S
+from gossipd.daemon.system.threads import in_thread
+from gossipd.errors import WireError
+
+READ_WAIT_S = 10.0  # A disk that hangs holds the first alert up for this long.
+
+log = logging.getLogger("gossipd.handlers")
+
+
+class RecordFile:
+    """The file of a record, which lies next to the snapshot. Without a snapshot, there is none."""
+
+    def __init__(self, record: Ledger | JobRecord, suffix: str, snapshot_path: str) -> None:
+        self._record = record
+        self._path = f"{snapshot_path}.{suffix}" if snapshot_path else ""
+        self._saved = record.encode()
+        self._turn = trio.Lock()
+        self._write_lock = threading.Lock()  # A write that hangs leaves its thread behind.
+
+    async def load(self) -> None:
+        try:
+            with trio.move_on_after(READ_WAIT_S):
+                if self._path and (encoded := await in_thread(read_small_file, self._path)):
+                    self._record.merge(encoded)
+        except (OSError, WireError) as error:
+            log.warning("ignoring %s, so alerts or jobs may be repeated error=%r", self._path, str(error))
+
+    async def save(self) -> None:
+        """Write the file if it is out of date. Errors are ignored, because the snapshot next to it reports them."""
+        if not self._path or (self._record.encode() == self._saved and not self._turn.locked()):
+            return
+        with trio.CancelScope(deadline=trio.current_time() + DISK_WAIT_S, shield=True), suppress(OSError):
+            async with self._turn:
+                if (encoded := self._record.encode()) != self._saved and not self._write_lock.locked():
+                    await in_thread(self._write, encoded)
+
+    def _write(self, encoded: bytes) -> None:
+        with self._write_lock:
+            replace_file(self._path, encoded, 0o600)
+            self._saved = encoded

@@ -1,0 +1,15 @@
+"""The kinds of journal entries that are no member events. The daemon writes them, and ctl/history.py reads them."""
+
+STARTED = "started"
+STOPPED = "stopped"
+OUTAGE = "outage"
+OUTAGE_OVER = "outage-over"
+ALERT = "alert"
+SILENCE = "silence"
+SILENCE_OVER = "silence-over"
+JOB = "job"
+COMMAND = "command"
+COMMAND_OVER = "command-over"  # The history adds its result to the line of the command.
+
+SENTENCE_KINDS = (STARTED, STOPPED, OUTAGE, OUTAGE_OVER, ALERT, SILENCE, SILENCE_OVER, JOB, COMMAND)
+"""The reason of such an entry says all, so it is shown without a list of members."""
