@@ -21,7 +21,7 @@ from gossipd.model.silences import Silence, scope_text
 from gossipd.model.troubles import Trouble, first_few
 
 REVIEW_MIN_S = 1.0  # Outages and silences are compared at most this often,
-REVIEW_MAX_S = 5.0  # and at least this often, because some change only with time.
+REVIEW_MAX_S = 5.0  # and at least this often, because doubts about members end with time.
 OUTAGES_MAX = 250  # So many outages are followed at once. Members can announce any number of services.
 NAMES_MAX = 20  # An entry has journal fields for so many members.
 
@@ -45,7 +45,8 @@ class HistoryLog:
             version = self._version()
             self._review_silences()
             self._review_outages()
-            with trio.move_on_after(REVIEW_MAX_S):
+            ends = (silence.until for silence in self._silences.values())
+            with trio.move_on_at(min([self._engine.clock() + REVIEW_MAX_S, *ends])):
                 await self._wait_for_change(version)
 
     def _version(self) -> tuple[int, int]:
