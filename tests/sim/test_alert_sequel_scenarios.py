@@ -116,3 +116,7 @@ def test_the_guess_of_a_lone_member_withdraws_no_alert_of_the_others():
     check_alerts(f"{history}; mail *; wait 70", 901804)
     history = "new a b c; wait 5; cut a; reboot c; wait 8; start a; leave b; wait 45; stop_daemon a"
     check_alerts(f"{history}; mail *; reinstall c; wait 90", 903665)
+
+
+def test_the_unsent_view_of_the_other_side_of_a_split_displaces_no_real_alert():
+    check_alerts("new a b c d e f g h; wait 5; split b c; wait 5; wait 35; mail *; kill g; wait 15; wait 70", 1002184)

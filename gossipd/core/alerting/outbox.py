@@ -211,20 +211,28 @@ class Outbox:
         told = [fact for one in ledger.told for fact in one.facts] if ledger.drafts else []
         known = _Known(told)
         lost = {fact.topic.member: fact for fact in told if fact.topic.aspect == LOST}
+        doubtful = _Known()  # These may be withdrawn later, so they cover only each other.
         shortened = []
         for draft in ledger.drafts:
-            facts = [fact for fact in draft.facts if not known.covers(fact) and not self._is_mistaken(fact, lost)]
+            facts = []
+            for fact in draft.facts:
+                is_doubtful = self._may_be_split(fact, lost)
+                if not (known.covers(fact) or (is_doubtful and (doubtful.covers(fact) or self._is_unseen(fact)))):
+                    facts.append(fact)
+                    (doubtful if is_doubtful else known).add([fact])
             if len(facts) < len(draft.facts):
                 shortened.append(replace(draft, facts=tuple(facts)))
-            known.add(facts)
         if shortened:
             ledger.put(*shortened)
 
-    def _is_mistaken(self, fact: Fact, lost: dict[str, Fact]) -> bool:
+    def _is_unseen(self, fact: Fact) -> bool:
+        """Return True if this node is in contact with the cluster, and does not see the trouble."""
+        return not (self._survey.lost or self._survey.sightings.is_shown(fact.topic))
+
+    def _may_be_split(self, fact: Fact, lost: dict[str, Fact]) -> bool:
         """Return True for a loss or an outage seen during a split whose other side has reported that, or need not."""
         survey, group = self._survey, fact.group
-        needs_contact = means_loss(group.cause) or fact.topic.aspect in (LOST, OUTAGE)
-        if not needs_contact or survey.lost or survey.sightings.is_shown(fact.topic):
+        if not (means_loss(group.cause) or fact.topic.aspect in (LOST, OUTAGE)):
             return False
         cut = lost.get(fact.witness)
         if cut and cut.is_guess and not fact.is_guess:
