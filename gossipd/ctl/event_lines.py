@@ -30,6 +30,7 @@ SEPARATE_MEMBERS_MAX = 5  # more members than this are folded even if their line
 JOURNAL_NAMES_MAX = 200  # the daemon records no more names than this in one entry of the journal
 RANGE_LINES_MAX = 8  # the lines that the members of one incident may take for each reason
 SERVICE_PHRASES_MAX = 8  # the changes of services that are listed below those members
+_STOP_REASONS = {"daemon": "gossipd stops", "reboot": "the machine reboots", "poweroff": "the machine powers off"}
 
 
 class Change:
@@ -159,8 +160,10 @@ def journal_change(moment: float, fields: dict[str, Any]) -> Change:
     services = journal.service_changes(fields)
     if kind == "member-update" and not (reason or services):
         reason = "tags or address changed"
+    elif kind == "member-leave":
+        reason = _STOP_REASONS.get(str(fields.get("stop")), reason)
     elif kind == "trouble-over" and reason:
-        reason = f"no longer: {reason}"
+        reason = f"no longer reported: {reason}"
     gist = reason if kind in ("member-update", "trouble", "trouble-over") else gist_of(reason)
     return Change(moment, kind, journal.member_names(fields), reason, gist, services)
 

@@ -69,7 +69,9 @@ def _describe_command(fields: dict[str, Any], hides_arguments: bool) -> str:
         program, _, rest = command.partition(" ")
         command = program + (" ..." if rest else "") if re.fullmatch(r"[\w./-]+", program) else "..."
     # The command comes last, so that its text cannot pass for a result.
-    return f"{fields.get('signer')} on {fields.get('member')} ({fields.get('result') or NO_RESULT}): {command}"
+    return (
+        f"on {fields.get('member')}, signed by {fields.get('signer')} ({fields.get('result') or NO_RESULT}): {command}"
+    )
 
 
 def entry_json(moment: float, fields: dict[str, Any]) -> dict[str, object]:

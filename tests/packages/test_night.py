@@ -69,8 +69,8 @@ def test_the_history_of_a_bystander_has_each_fact_of_a_night(webs):
         "started gossipd * has started on web3",
         "outage-over db is available again on web2",
         "silence root silenced alerts about service db on all members for 3s: new version",
-        "command ann on web3 (created): copy app.tar /srv/ (5000000 bytes)",
-        "command ann on web3 (failed with status 2): tar xf /srv/app.tar",
+        "command on web3, signed by ann (created): copy app.tar /srv/ (5000000 bytes)",
+        "command on web3, signed by ann (failed with status 2): tar xf /srv/app.tar",
         "job web1 ran backup, which failed with status 1",
     )
     assert fnmatch(text, f"*{'*'.join(facts)}*") and "member-join" not in text and text.count("copy") == 1, text
@@ -84,7 +84,7 @@ def test_the_history_of_a_bystander_has_each_fact_of_a_night(webs):
         machine.run("gossipctl event backup tomorrow")
     web3.wait(f"{history} | grep 'web2 ran backup, which succeeded'", SOON_S)
     web1.boot()
-    web1.wait("journalctl -bu gossipd | grep 'once handler skipped'", SOON_S)
+    web1.wait("journalctl -b -u gossipd | grep 'once handler skipped'", SOON_S)
     web1.wait("gossipctl status | grep -c backup | grep -x 0", SOON_S)
     assert [machine.output("cat /root/runs").count("tomorrow") for machine in webs] == [0, 1, 0]
 

@@ -24,25 +24,27 @@ def test_a_command_is_one_line_at_its_start_with_its_own_result():
     entries = [command("0", "old", "ok"), command("1", "a"), command("2", "b"), {"event": "job", "reason": "x"}]
     entries += [command("3", "c"), command("1", "a", "failed"), command("3", "c", "ok")]
     assert [(moment, fields["reason"]) for moment, fields in as_history(enumerate(entries))] == [
-        (0, "ann on a (ok): old"),
-        (1, "ann on a (failed): a"),
-        (2, f"ann on a ({NO_RESULT}): b"),
+        (0, "on a, signed by ann (ok): old"),
+        (1, "on a, signed by ann (failed): a"),
+        (2, f"on a, signed by ann ({NO_RESULT}): b"),
         (3, "x"),
-        (4, "ann on a (ok): c"),
+        (4, "on a, signed by ann (ok): c"),
     ]
 
 
 @pytest.mark.parametrize(("text", "shown"), [("uptime", "uptime"), ("/bin/x -p s", "/bin/x ..."), ("KEY=s x", "...")])
 def test_a_page_to_pass_on_has_no_arguments(text, shown):
     ((_, fields),) = as_history([(0, command("1", text, "ok"))], hides_arguments=True)
-    assert fields["reason"] == f"ann on a (ok): {shown}"
+    assert fields["reason"] == f"on a, signed by ann (ok): {shown}"
 
 
 def test_in_the_packages_only_root_is_believed_about_commands(ctl, machine, monkeypatch):
     monkeypatch.setattr(journal, "is_packaged_daemon", lambda arguments: True)
     fields = {f"GOSSIPD_{key.upper()}": value for key, value in command("1", "\x1b[2J", "ok").items()}
     machine.journal(fields | {"__REALTIME_TIMESTAMP": "0"})
-    assert ctl("events", "--since=1h", "--type=job,command")[1].endswith("command        ann on a (ok): \\x1b[2J\n")
+    assert ctl("events", "--since=1h", "--type=job,command")[1].endswith(
+        "command        on a, signed by ann (ok): \\x1b[2J\n"
+    )
     assert " ".join(machine.calls("journalctl")[0][4:]) == (
         f"_UID={os.geteuid()} GOSSIPD_EVENT=job + "
         "_UID=0 SYSLOG_IDENTIFIER=gossipd-handlers GOSSIPD_EVENT=command GOSSIPD_EVENT=command-over"
