@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from gossipd.model.shell_tokens import NESTING_MAX, substitutions, tokens, unquote
+from gossipd.model.commands.shell_tokens import NESTING_MAX, substitutions, tokens, unquote
 
 UNKNOWN_DIRECTORY = "$PWD"  # This stands for a working directory that only the shell would know.
 

@@ -17,7 +17,7 @@ from gossipd.core.event_filters import QUERY, USER
 from gossipd.ctl.cli.arguments import Arguments, UsageError, parse
 from gossipd.ctl.cli.render_part import rendered_part
 from gossipd.daemon.handlers.launch.user import HandlerError, User
-from gossipd.model.generated_files import MARKER_ADVICE, GeneratedPart
+from gossipd.model.rendering.generated_files import MARKER_ADVICE, GeneratedPart
 from gossipd.render.jinja_install import jinja2_install_command
 
 FILES_MAX = 100  # At most this many files are compiled for one template, counting those that it includes.

@@ -19,8 +19,8 @@ from gossipd.client.operations.rolling import run_in_batches
 from gossipd.client.operations.signing import run_signed
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.client.operations.targets import Targets
-from gossipd.model.exec_payload import INPUT_BYTES_MAX, compose_payload, find_script_error
-from gossipd.model.handlers import EXEC_QUERY
+from gossipd.model.commands.exec_payload import INPUT_BYTES_MAX, compose_payload, find_script_error
+from gossipd.model.commands.handlers import EXEC_QUERY
 
 __all__ = ["CommandResult", "run_command"]
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from gossipd.model.forget_errors import still_alive_error, unknown_member_error
+from gossipd.model.members.forget_errors import still_alive_error, unknown_member_error
 
 
 class JoinFailure(Enum):

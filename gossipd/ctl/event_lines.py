@@ -1,6 +1,6 @@
 """Lays out member events for a terminal, so that the failure of a rack takes a few lines instead of several screens.
 
-Events of one kind that follow each other closely form an incident (model/incidents.py). Its members are written as
+Events of one kind that follow each other closely form an incident (model/health/incidents.py). Its members are written as
 ranges, under one heading for each reason. A few events whose lines fit the terminal look as they do in a pipe.
 """
 
@@ -16,8 +16,8 @@ from gossipd.ctl.text.names import names_in_lines, names_in_sentence
 from gossipd.ctl.text.output import COLORS, colored, colors_wanted
 from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.wrapping import wrap
-from gossipd.model.history import SENTENCE_KINDS
-from gossipd.model.incidents import continues_incident
+from gossipd.model.health.history import SENTENCE_KINDS
+from gossipd.model.health.incidents import continues_incident
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

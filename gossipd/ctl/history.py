@@ -9,7 +9,7 @@ from typing import Any
 
 from gossipd.ctl import journal
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.model.history import COMMAND, COMMAND_OVER, SENTENCE_KINDS
+from gossipd.model.health.history import COMMAND, COMMAND_OVER, SENTENCE_KINDS
 
 KINDS = (*journal.EVENT_KINDS, *SENTENCE_KINDS)
 NO_RESULT = "no result: still running, or cut short"

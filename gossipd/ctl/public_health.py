@@ -5,8 +5,8 @@ from __future__ import annotations
 from copy import deepcopy
 
 from gossipd.client.records import Health
-from gossipd.model.advice import advice_text
-from gossipd.model.troubles import details_advice
+from gossipd.model.health.advice import advice_text
+from gossipd.model.health.troubles import details_advice
 
 
 def public_health(health: Health) -> Health:

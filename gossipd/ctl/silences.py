@@ -6,7 +6,7 @@ from time import localtime, strftime
 
 from gossipd.base.text import format_duration, printable, rfc3339
 from gossipd.client.records import Silence
-from gossipd.model.silences import scope_text
+from gossipd.model.health.silences import scope_text
 
 
 def silence_json(silence: Silence) -> dict[str, object]:

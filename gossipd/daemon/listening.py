@@ -16,8 +16,8 @@ from gossipd.daemon.net.sockets import BindError, TcpListener, UdpPort, bind_gos
 from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
-from gossipd.model.advice import advise, command
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import TroubleCause
 
 _BIND_ADVICE: dict[int | None, str] = {
     errno.EADDRINUSE: "Choose another port, or find the program that uses it with: ss -lntup",

@@ -19,7 +19,7 @@ from math import inf
 
 from gossipd.core.swim.table import Member, Status
 from gossipd.daemon.engine import Engine
-from gossipd.model.panic_threshold import without_left_or_displaced
+from gossipd.model.rendering.panic_threshold import without_left_or_displaced
 
 # After the first member is found, the node waits at most this long for half of the known members, for example after a
 # power failure.

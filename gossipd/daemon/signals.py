@@ -13,7 +13,7 @@ from gossipd.daemon.settings.reload import Reloader
 from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.system.shutdown import stop_kind
 from gossipd.errors import CommandError
-from gossipd.model.stops import StopKind
+from gossipd.model.members.stops import StopKind
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 

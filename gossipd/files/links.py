@@ -3,7 +3,7 @@
 Root follows its own links, a link that no other user can replace, and a user's link to something that belongs to the
 same user. For other users, this rule applies in directories that all may write to. A path is opened one name at a time,
 and each check is made on an open descriptor, so a link that is swapped in meanwhile cannot pass.
-`model/copy_script.py` does the same.
+`model/commands/copy_script.py` does the same.
 
 In a user namespace, the host's root has no ID, and its files appear to belong to `nobody`. The owner of / therefore
 counts as root, and so do those of /dev and /proc for these two directories.

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from hashlib import sha256
 from typing import NamedTuple
 
-from gossipd.model.generated_files import DEFAULT_MARKER, marker_lines, positions
+from gossipd.model.rendering.generated_files import DEFAULT_MARKER, marker_lines, positions
 from gossipd.render.managed_file import Rejected
 
 # Earlier `hosts` recipes marked each of their lines, or wrote the whole file with this heading.

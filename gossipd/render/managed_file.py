@@ -33,8 +33,8 @@ from gossipd.files.writer import (
     remove_file,
     write_file,
 )
-from gossipd.model.file_checks import NAME_END_LENGTH_MAX, PLAIN_CHARACTERS, UNIT_SUFFIXES, check_shell
-from gossipd.model.generated_files import hidden_sibling
+from gossipd.model.commands.file_checks import NAME_END_LENGTH_MAX, PLAIN_CHARACTERS, UNIT_SUFFIXES, check_shell
+from gossipd.model.rendering.generated_files import hidden_sibling
 
 STDERR_FD = 2
 CANDIDATE_PREFIX = ".gossipd-check"

@@ -35,7 +35,7 @@ from gossipd.core.wire.stream import StreamDecoder, encode_user, seal_stream
 from gossipd.daemon.gossip.exchange import read_message
 from gossipd.daemon.system.limits import raise_file_limit
 from gossipd.errors import WireError
-from gossipd.model.live_output import Piece, decode_piece_request
+from gossipd.model.commands.live_output import Piece, decode_piece_request
 from tests.bench.stand_in import IP_PKTINFO, StandIn
 from tests.support.processes import die_with_parent
 

@@ -16,8 +16,8 @@ from gossipd.client.operations import copy_pieces
 from gossipd.client.operations.signing import Signer
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.ctl.text import progress
-from gossipd.model import copy_script
-from gossipd.model.copy_script import FILE_BYTES_MAX
+from gossipd.model.commands import copy_script
+from gossipd.model.commands.copy_script import FILE_BYTES_MAX
 from tests.processes import test_rolling
 from tests.support.slow import sized
 

@@ -33,16 +33,16 @@ NEVER_AFTERWARDS = (
     "gossipd.client.calls:drain",
     "gossipd.client.calls:undrain",
 )
-ONLY_ROLLING = (f"{QUERY}.json_views:_not_back_record",)
+ONLY_ROLLING = (f"{QUERY}.output.json_views:_not_back_record",)
 
 
 @pytest.mark.parametrize("view", ["text_view", "json_views", "directory_view", "follow_view"])
-@pytest.mark.parametrize("entry", ["command", "signed_or_rolling", "exec", "copy"])
+@pytest.mark.parametrize("entry", ["query.command", "query.signed_or_rolling", "exec.command", "copy"])
 def test_whatever_a_query_may_import_later_is_loaded_before_it_is_sent(entry, view):
-    modules = f"gossipd.ctl.main, {QUERY}.{entry}, {QUERY}.{view}"
+    modules = f"gossipd.ctl.main, gossipd.ctl.commands.{entry}, {QUERY}.output.{view}"
     script = f"import sys; sys.path.append({str(ROOT)!r}); import {modules}; print(*sys.modules)"
     loaded = set(subprocess.check_output([sys.executable, "-IS", "-c", script], text=True).split())
-    is_plain = entry == "command"
+    is_plain = entry == "query.command"
     unused = ONLY_ROLLING if is_plain else ()
     assert [
         (module, function, imported)

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from gossipd.core.commands import CheckPaths, PathResult
-from gossipd.model.troubles import Trouble
+from gossipd.model.health.troubles import Trouble
 from tests.sim.network import LinkFault, Quality
 from tests.sim.world import World
 

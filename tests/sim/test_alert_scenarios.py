@@ -15,7 +15,7 @@ from gossipd.core.alerting.incidents import Outcome
 from gossipd.core.alerting.keepers import Keepers
 from gossipd.core.alerting.outbox import LAST_RESORT_RETRY_S
 from gossipd.core.alerting.view import STARTUP_S
-from gossipd.model import episodes
+from gossipd.model.health import episodes
 from tests.sim.histories import alerts
 from tests.sim.histories.alerts import AlertFleet
 from tests.sim.histories.checker import check_alerts, new_world, play_steps

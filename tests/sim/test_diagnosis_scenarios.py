@@ -12,8 +12,8 @@ from gossipd.core.diagnosis.paths.path import PINGS_KEPT
 from gossipd.core.diagnosis.paths.rounds import SLOW_GAP_TIMEOUTS, WAITING_MAX
 from gossipd.core.swim.config import PROFILES
 from gossipd.errors import CommandError
-from gossipd.model.advice import advise
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health.advice import advise
+from gossipd.model.health.troubles import Trouble, TroubleCause
 from tests.sim.diagnosis import CheckCosts
 from tests.sim.faults import (
     FAULTS,

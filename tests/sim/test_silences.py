@@ -13,7 +13,14 @@ from gossipd.core.serf.silences.codec import RECORDS_MAX, encode_silence
 from gossipd.core.serf.silences.silencer import SYNCS_AT_ONCE, SYNCS_PER_JOIN, SYNCS_PER_S
 from gossipd.core.serf.silences.table import KEEP_S, TOLERANCE_S
 from gossipd.errors import CommandError
-from gossipd.model.silences import ACTIVE_MAX, AUTHOR_BYTES_MAX, LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX, Silence
+from gossipd.model.health.silences import (
+    ACTIVE_MAX,
+    AUTHOR_BYTES_MAX,
+    LENGTH_MAX_S,
+    LENGTH_MIN_S,
+    REASON_BYTES_MAX,
+    Silence,
+)
 from tests.sim.faults import new_cluster
 from tests.sim.recorders import restart_from_disk, write_snapshot
 

@@ -7,7 +7,7 @@ import pytest
 from gossipd.core.commands import SetTags
 from gossipd.core.serf import messages
 from gossipd.errors import WireError
-from gossipd.model.stops import NO_STOP, STOP_TEXT_MAX, Stop
+from gossipd.model.members.stops import NO_STOP, STOP_TEXT_MAX, Stop
 from tests.sim.histories.checker import new_world
 from tests.sim.histories.fleet import Fleet
 from tests.sim.histories.model import REBOOT_TIMEOUT_S

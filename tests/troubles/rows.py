@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from gossipd.model.troubles import TroubleCause as Cause
+from gossipd.model.health.troubles import TroubleCause as Cause
 from tests.support.processes import GOSSIP_PORT
 from tests.troubles import faults
 from tests.troubles.cluster import DAEMONS, KEY, MEMBERS, NEW_KEY, SERF, SPARE, Cluster

@@ -26,7 +26,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 from tests.support.processes import GOSSIP_PORT
 
 ABOUT_THE_OBSERVER = (TroubleCause.STARTING, TroubleCause.UNLISTED)

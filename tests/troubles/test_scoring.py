@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.model.troubles import TroubleCause as Cause
+from gossipd.model.health.troubles import TroubleCause as Cause
 from tests.troubles.scoring import Expectation, Facts, score
 
 FACTS = Facts({"10.47.0.3": "g3"}, members=4, gone=["g2"], port=7980)

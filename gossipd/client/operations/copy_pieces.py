@@ -21,8 +21,15 @@ from gossipd.client.operations.query_progress import Observer
 from gossipd.client.operations.query_sender import QueryResult, QuerySender, Request
 from gossipd.client.operations.signing import Signer
 from gossipd.client.operations.signing_errors import SigningError
-from gossipd.model.copy_script import STAGE_IDLE_S, Copy, CopyStep, install_payload, is_unchanged, piece_payload
-from gossipd.model.statement import Statement, parse_statement, split_signature
+from gossipd.model.commands.copy_script import (
+    STAGE_IDLE_S,
+    Copy,
+    CopyStep,
+    install_payload,
+    is_unchanged,
+    piece_payload,
+)
+from gossipd.model.signatures.statement import Statement, parse_statement, split_signature
 
 PIECE_TIMEOUT_S = STAGE_IDLE_S / 2  # a member that hangs must not hold up the others until their stages are removed
 NOT_COPIED_STATUS = 1  # as from `fail` in the script

@@ -18,7 +18,7 @@ from gossipd.client.blocking import Answer, Client, ClientError
 from gossipd.client.daemon_state import DaemonState
 from gossipd.client.operations.outputs import KEPT_BYTES_MAX, start_thread
 from gossipd.client.operations.query_sender import QuerySender
-from gossipd.model.live_output import CANNOT_FOLLOW, Piece, PieceRequest, decode_piece
+from gossipd.model.commands.live_output import CANNOT_FOLLOW, Piece, PieceRequest, decode_piece
 
 INTERVAL_S = 1.0
 POLLS_PER_INTERVAL_MAX = 500  # with more members, the interval grows, as each poll takes the daemon up to 1 ms

@@ -23,8 +23,8 @@ from gossipd.client.calls import FORGET_NAMES_MAX, Unsupported
 from gossipd.client.records import Forgotten, Member, Trouble
 from gossipd.client.serf_errors import is_member_alive, is_member_unknown
 from gossipd.errors import GossipdError
-from gossipd.model.failure_reasons import shows_daemon_ended
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
+from gossipd.model.members.failure_reasons import shows_daemon_ended
 
 BATCH_BYTES_MAX = 64_000  # the names in one batch; with longer ones, a request could take minutes
 SINGLE_REQUESTS_AT_ONCE = 32  # the names in one batch for an earlier daemon, which needs a request for each

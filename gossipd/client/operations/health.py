@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Health, Member, TimedOut, Trouble, Unreachable
 from gossipd.errors import GossipdError
-from gossipd.model.trouble_groups import count_troubles
-from gossipd.model.troubles import TroubleCause, traits_of
+from gossipd.model.health.trouble_groups import count_troubles
+from gossipd.model.health.troubles import TroubleCause, traits_of
 
 STARTING_WAIT_S = 3.0  # Unless the caller sets a time, a node that is starting is awaited this long.
 POLL_INTERVAL_S = 0.2  # The pause between attempts.

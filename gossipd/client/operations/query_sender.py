@@ -12,7 +12,7 @@ from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost,
 from gossipd.client.operations.arrivals import Arrival, Omission, Receiver
 from gossipd.client.operations.outputs import Fetcher
 from gossipd.client.operations.reconnection import RESTART_TIMEOUT_S, reconnect
-from gossipd.model.handlers import REFUSAL_PREFIX, RUN_ID_DIGITS
+from gossipd.model.commands.handlers import REFUSAL_PREFIX, RUN_ID_DIGITS
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

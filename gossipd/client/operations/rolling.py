@@ -16,7 +16,7 @@ from gossipd.client.operations.rolling_order import choose_batches
 from gossipd.client.operations.signing import Signer
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.client.operations.targets import Targets
-from gossipd.model.statement import VALID_MAX_S
+from gossipd.model.signatures.statement import VALID_MAX_S
 
 PAUSE_POLL_INTERVAL_S = 1.0  # during a pause, how often to test the connection, on which the announcement depends
 REJOIN_S = 10.0  # how long a restarted daemon gets to find the members of the next batch again

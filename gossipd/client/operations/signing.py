@@ -20,10 +20,17 @@ from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.signing_errors import KeygenFailed, KeygenMissing, SignedQueryTooLarge, SigningError
 from gossipd.client.operations.signing_key import CERTIFICATE_FILE_SUFFIX, SigningKey, select_key
 from gossipd.client.operations.targets import Targets
-from gossipd.model.handlers import script_input
-from gossipd.model.ssh_keys import plain_key
-from gossipd.model.ssh_signatures import ALTERNATIVES_MAX, ARMORED_BYTES_MAX, parse_ssh_signature
-from gossipd.model.statement import CLOCK_SKEW_S, NAMESPACE, Statement, encode_statement, input_digest, join_signature
+from gossipd.model.commands.handlers import script_input
+from gossipd.model.signatures.ssh_keys import plain_key
+from gossipd.model.signatures.ssh_signatures import ALTERNATIVES_MAX, ARMORED_BYTES_MAX, parse_ssh_signature
+from gossipd.model.signatures.statement import (
+    CLOCK_SKEW_S,
+    NAMESPACE,
+    Statement,
+    encode_statement,
+    input_digest,
+    join_signature,
+)
 
 SIGNATURE_VALID_S = 300  # for a query that is sent to all of its targets at once
 ATTEMPTS_MAX = 3  # how often a statement is signed if each one has aged too much at the prompt

@@ -1,6 +1,6 @@
 """Selects the SSH key with which a query is signed, and finds its certificates in the agent and in files.
 
-Earlier members look only at the selected identity. The others also try the alternatives (model/ssh_signatures.py).
+Earlier members look only at the selected identity. The others also try the alternatives (model/signatures/ssh_signatures.py).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import NamedTuple
 from gossipd.base.text import to_text
 from gossipd.client.operations.query_progress import Observer, Step
 from gossipd.client.operations.signing_errors import KeyNotInAgent, NoKey, UnusableKey
-from gossipd.model.ssh_keys import (
+from gossipd.model.signatures.ssh_keys import (
     CERTIFICATE_SUFFIX,
     decode_key,
     key_fingerprint,
@@ -22,7 +22,7 @@ from gossipd.model.ssh_keys import (
     plain_key,
     public_part,
 )
-from gossipd.model.statement import CLOCK_SKEW_S
+from gossipd.model.signatures.statement import CLOCK_SKEW_S
 
 AGENT_TIMEOUT_S = 10.0  # a forwarded agent hangs if its connection has broken
 KEY_FILE_BYTES_MAX = 1 << 16  # how much of a key file is read to tell its kind

@@ -34,7 +34,7 @@ from gossipd.core.commands import CheckPaths
 from gossipd.core.diagnosis.diagnosis import UNUSUAL_MAX
 from gossipd.core.effects import Effect
 from gossipd.core.node import Node
-from gossipd.model.troubles import Trouble, traits_of
+from gossipd.model.health.troubles import Trouble, traits_of
 
 POLL_S = 1.0  # The troubles are read this often while they or the members change.
 IDLE_POLL_S = 5.0

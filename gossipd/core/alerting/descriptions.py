@@ -15,9 +15,9 @@ from gossipd.core.alerting.topics import LOST, OUTAGE, TOPICS_MAX, Topic
 from gossipd.core.diagnosis.rules.troubles import explain
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.causes import Cause
-from gossipd.model.advice import Advice, advice_text, advise, command
-from gossipd.model.trouble_groups import TroubleGroup, group_troubles
-from gossipd.model.troubles import Trouble, TroubleCause, details_advice, first_few, traits_of
+from gossipd.model.health.advice import Advice, advice_text, advise, command
+from gossipd.model.health.trouble_groups import TroubleGroup, group_troubles
+from gossipd.model.health.troubles import Trouble, TroubleCause, details_advice, first_few, traits_of
 
 RECURS = "; this keeps happening"
 _OBSERVER = re.compile(r"\bthis (node|machine)\b")

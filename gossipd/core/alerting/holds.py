@@ -14,7 +14,7 @@ from gossipd.core.alerting.messages import Message, State
 from gossipd.core.alerting.sightings import GATHER_S, Sighting, are_returning
 from gossipd.core.alerting.survey import SETTLE_S, Survey
 from gossipd.core.alerting.topics import CONTACT, INSTANCE
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health.troubles import Trouble, TroubleCause
 
 RECOVERING_MEMBERS_MAX = 10  # The wait for further recoveries grows with the size of the incident up to this one.
 

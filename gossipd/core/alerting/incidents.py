@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from gossipd.core.alerting.topics import Topic
 from gossipd.core.wire.codec import NAME_MAX
-from gossipd.model.troubles import TroubleCause, traits_of
+from gossipd.model.health.troubles import TroubleCause, traits_of
 
 NAMES_MAX = 8
 REASON_MAX = NAME_MAX

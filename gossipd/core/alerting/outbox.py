@@ -22,9 +22,9 @@ from gossipd.core.alerting.reports import Report, report_of
 from gossipd.core.alerting.sightings import Sighting, due_news
 from gossipd.core.alerting.survey import Survey
 from gossipd.core.alerting.topics import IMPAIRED, LOST, OUTAGE, Topic, means_loss
-from gossipd.model.incidents import GAP_MAX_S
-from gossipd.model.trouble_groups import RECENT_S
-from gossipd.model.troubles import TroubleCause, traits_of
+from gossipd.model.health.incidents import GAP_MAX_S
+from gossipd.model.health.trouble_groups import RECENT_S
+from gossipd.model.health.troubles import TroubleCause, traits_of
 
 LAST_RESORT_RETRY_S = 900.0  # A candidate that is no keeper retries another member's message this rarely.
 ID_BYTES = 8

@@ -19,7 +19,7 @@ from gossipd.core.addresses import pack_ip, plain_ip
 from gossipd.core.dns.messages import AAAA, A, Name, RecordBody, is_too_long
 from gossipd.core.dns.ttl import ANSWER_TTL_S
 from gossipd.core.swim.table import Member
-from gossipd.model.panic_threshold import GONE
+from gossipd.model.rendering.panic_threshold import GONE
 from gossipd.model.services.tags import Announcement
 
 _ADDRESS = b"addr"

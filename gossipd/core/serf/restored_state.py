@@ -9,8 +9,8 @@ from gossipd.core.addresses import Address, parse_address
 from gossipd.core.serf.event_history import EventHistory
 from gossipd.core.serf.lamport import ADOPTED_MAX
 from gossipd.core.serf.members.departures import Departure, Prune, Stage
-from gossipd.model.silences import Silence
-from gossipd.model.stops import NO_STOP, Stop
+from gossipd.model.health.silences import Silence
+from gossipd.model.members.stops import NO_STOP, Stop
 
 WARNINGS_MAX = 10  # The number of warnings that are kept for the log. Further ones are only counted.
 

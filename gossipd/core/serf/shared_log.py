@@ -17,7 +17,7 @@ from gossipd.core.serf.messages import PING, QueryMessage
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.timers import TokenBucket
 from gossipd.errors import CommandError
-from gossipd.model.history import ALERT, JOB
+from gossipd.model.health.history import ALERT, JOB
 
 TEXT_BYTES_MAX = 600  # A longer text is cut, so that it fits a query.
 ENTRIES_PER_S = 0.5

@@ -57,7 +57,7 @@ from gossipd.core.serf.restored_state import DepartureTime, RestoredState
 from gossipd.core.serf.silences.codec import RECORDS_MAX, decode_silence, encode_silence
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import WireError
-from gossipd.model.stops import Stop
+from gossipd.model.members.stops import Stop
 
 LTIME_BITS = 64  # Larger Lamport times are invalid.
 LTIME_DIGITS_MAX = 20  # The length of the largest valid time.

@@ -5,10 +5,10 @@ from __future__ import annotations
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.services.troubles import TROUBLES_MAX
 from gossipd.core.swim.table import Member
-from gossipd.model.advice import advise, command, shell_word
-from gossipd.model.episodes import EPISODES_UNSTEADY, Episodes
+from gossipd.model.health.advice import advise, command, shell_word
+from gossipd.model.health.episodes import EPISODES_UNSTEADY, Episodes
+from gossipd.model.health.troubles import Trouble, TroubleCause
 from gossipd.model.services.tags import STARTING, ServiceState
-from gossipd.model.troubles import Trouble, TroubleCause
 
 MEMBERS_MAX = 500  # The failures of so many members are counted. The one that has not changed for longest gives way.
 

@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 from gossipd.core.serf.tags import has_full_drain
 from gossipd.core.swim.table import Member
-from gossipd.model.advice import Advice, advise, command, shell_word
+from gossipd.model.health.advice import Advice, advise, command, shell_word
+from gossipd.model.health.troubles import Reason, Trouble, TroubleCause, first_few
 from gossipd.model.services.catalog import Catalog, Instance, SimilarInstances
 from gossipd.model.services.tags import ServiceState, describe_reason
-from gossipd.model.troubles import Reason, Trouble, TroubleCause, first_few
 
 TROUBLES_MAX = 32
 """At most this many troubles concern services, because members can announce any number of services and reasons.

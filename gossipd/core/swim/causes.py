@@ -1,7 +1,7 @@
 """The causes of a member's failure, and the text that explains a death.
 
 Code compares `Cause` values, never text. A dead message carries its cause as the first words of `Dead.why`, which are
-part of the protocol and are defined in model/failure_reasons.py.
+part of the protocol and are defined in model/members/failure_reasons.py.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum, auto
 
 from gossipd.core.swim.suspicion import Suspicion
-from gossipd.model import failure_reasons
+from gossipd.model.members import failure_reasons
 
 WHY_MAX = 200
 """The most characters in the text that says why a member was declared dead."""

@@ -40,7 +40,7 @@ from gossipd.core.swim.table import ALIVE, DEAD, IP_SIZES, LEFT, SUSPECT, Member
 from gossipd.core.timers import TimerQueue
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Alive, Dead, Suspect
-from gossipd.model.failure_reasons import DECLARED_DEAD
+from gossipd.model.members.failure_reasons import DECLARED_DEAD
 
 INCARNATION_MAX = 2**32 - 1
 """The highest incarnation that the wire format can carry."""

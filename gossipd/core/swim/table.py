@@ -12,7 +12,7 @@ from random import Random
 
 from gossipd.core.addresses import Address, plain_ip, unpack_ip
 from gossipd.core.swim.causes import Cause
-from gossipd.model.stops import NO_STOP, Stop, StopKind
+from gossipd.model.members.stops import NO_STOP, Stop, StopKind
 
 IP_SIZES = (4, 16)
 """The lengths of a packed IPv4 and IPv6 address."""

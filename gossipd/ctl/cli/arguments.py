@@ -143,8 +143,8 @@ class Arguments:
 
     def shell_warnings(self) -> list[str]:
         """Return a warning for each of the options --check and --reload whose command /bin/sh would misread."""
-        from gossipd.model.file_checks import check_warning
-        from gossipd.model.shell import REDIRECTION_WARNING, is_command_misread
+        from gossipd.model.commands.file_checks import check_warning
+        from gossipd.model.commands.shell import REDIRECTION_WARNING, is_command_misread
 
         warnings = [warning for command in self.texts("check") if (warning := check_warning(command))]
         if any(map(is_command_misread, self.texts("reload"))):

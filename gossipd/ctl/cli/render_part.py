@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.model.generated_files import DEFAULT_MARKER, WHOLE, GeneratedPart
+from gossipd.model.rendering.generated_files import DEFAULT_MARKER, WHOLE, GeneratedPart
 
 
 def rendered_part(arguments: Arguments, template: str, path: str) -> GeneratedPart:

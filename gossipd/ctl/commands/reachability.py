@@ -21,8 +21,8 @@ from gossipd.ctl.text.short_names import shorten_names
 from gossipd.ctl.text.tables import table
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.ctl.text.wrapping import wrap
-from gossipd.model.advice import advise, command
-from gossipd.model.trouble_groups import by_importance
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.trouble_groups import by_importance
 
 PASSED, FAILED, INCONCLUSIVE, SKIPPED = RESULTS = "passed", "failed", "inconclusive", "skipped"
 TEST_HEADING = ["TEST", "RESULT", "OBSERVED"]

@@ -20,7 +20,7 @@ from gossipd.ctl.text.output import CommandFailed, Exit, show, show_message, war
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.tables import table
 from gossipd.ctl.times import EXAMPLES, read_time
-from gossipd.model.silences import LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX
+from gossipd.model.health.silences import LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX
 
 ADD_OPTIONS = ("node", "service", "all", "for", "until", "reason", "force")
 EXAMPLE = "gossipctl silence add --node NAME --for 2h --reason 'new disk'"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gossipd.model import failure_reasons
+from gossipd.model.members import failure_reasons
 
 _GISTS = {
     failure_reasons.KEY_MISMATCH: "key mismatch",

@@ -33,7 +33,7 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.confirmation import OUTGOING_TESTS, passed_any
 from gossipd.daemon.net.contacts import Contact
 from gossipd.daemon.net.interfaces import own_hosts, route_source
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 
 GRACE_S = 1.5  # Members have this long to admit a new node before a failed path test counts against its address.
 RETEST_PAUSE_S = 0.25

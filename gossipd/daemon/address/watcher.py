@@ -21,8 +21,8 @@ from gossipd.daemon.address.advertise import (
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.net.interfaces import default_route_sources, is_local_ip, own_hosts
 from gossipd.errors import GossipdError
-from gossipd.model.advice import advise, command
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import Trouble, TroubleCause
 
 POLL_INTERVAL_S = 1.0  # Listing the machine's addresses takes only 0.1 ms.
 

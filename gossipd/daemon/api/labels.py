@@ -23,7 +23,7 @@ from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
 from gossipd.daemon.state.write_faults import write_fault
 from gossipd.daemon.system.threads import in_thread
-from gossipd.model.troubles import TroubleCause, details_advice, first_few
+from gossipd.model.health.troubles import TroubleCause, details_advice, first_few
 
 SUFFIX = ".labels"  # The file's path is that of the snapshot, with this suffix.
 SAVE_PAUSE_S = 1.0

@@ -11,8 +11,8 @@ from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.system.threads import import_in_thread
 from gossipd.daemon.tasks import open_tasks
-from gossipd.model.advice import advise, command
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import TroubleCause
 
 if TYPE_CHECKING:
     from gossipd.daemon.discovery.mdns import MdnsDriver

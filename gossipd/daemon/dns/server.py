@@ -21,8 +21,8 @@ from gossipd.daemon.gossip.transport import accept_stream
 from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.net.sockets import BATCH_MAX, TcpListener, UdpPort, is_address_missing, limit_buffers
 from gossipd.daemon.tasks import Tasks, open_tasks
-from gossipd.model.advice import advise, command
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import TroubleCause
 
 TURN_S = 0.005  # After answering datagrams for this long, the server lets other tasks run.
 BACKLOG_S = 2.0  # An overloaded server drops older queries, so that it recovers this soon after a flood.

@@ -19,7 +19,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.serf.blobs.blobs import FETCH, requested_bytes
 from gossipd.core.wire.messages import User
 from gossipd.daemon.engine import Engine
-from gossipd.model.live_output import Piece, PieceRequest, decode_piece_request
+from gossipd.model.commands.live_output import Piece, PieceRequest, decode_piece_request
 
 SERVED_BYTES_MAX = 16 << 20  # The replies that are being written have this size together.
 REPLY_BYTES_MIN = 64 << 10  # A shorter reply counts as this much, so at most 256 are written at once.

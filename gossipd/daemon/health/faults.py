@@ -22,8 +22,8 @@ from itertools import pairwise
 from math import inf
 
 from gossipd.core.guard import Guard
-from gossipd.model.advice import Advice, advise, command
-from gossipd.model.troubles import Trouble, TroubleCause, traits_of
+from gossipd.model.health.advice import Advice, advise, command
+from gossipd.model.health.troubles import Trouble, TroubleCause, traits_of
 
 RECURRENCE_WINDOW_S = 300.0  # Failures count as recurring if they happen within this time.
 RECURRENCES_KEPT = 8  # Only this many recent failures of one kind decide when their fault ends.

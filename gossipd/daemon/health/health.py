@@ -25,8 +25,8 @@ from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, shortage_fault
 from gossipd.daemon.log.member_events import log_troubles
 from gossipd.daemon.log.notices import describe_failure
 from gossipd.daemon.settings.settings import Settings
-from gossipd.model.advice import Advice, advise, command
-from gossipd.model.troubles import THIS_MACHINE, Trouble, TroubleCause, first_few, traits_of
+from gossipd.model.health.advice import Advice, advise, command
+from gossipd.model.health.troubles import THIS_MACHINE, Trouble, TroubleCause, first_few, traits_of
 
 POLL_INTERVAL_S = 5.0  # The troubles are compared this often, to log those that began or ended.
 TROUBLES_SHOWN = 3  # The status line names at most this many troubles.

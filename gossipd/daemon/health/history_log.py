@@ -15,10 +15,10 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.log.fields import journal_fields
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.services.troubles import ServiceTroubles
-from gossipd.model import history
+from gossipd.model.health import history
+from gossipd.model.health.silences import Silence, scope_text
+from gossipd.model.health.troubles import Trouble, first_few
 from gossipd.model.services.tags import ServiceState
-from gossipd.model.silences import Silence, scope_text
-from gossipd.model.troubles import Trouble, first_few
 
 REVIEW_MIN_S = 1.0  # Outages and silences are compared at most this often,
 REVIEW_MAX_S = 5.0  # and at least this often, because doubts about members end with time.

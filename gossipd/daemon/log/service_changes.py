@@ -10,8 +10,8 @@ from typing import NamedTuple
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_UPDATE
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.table import Member
+from gossipd.model.members.stops import StopKind
 from gossipd.model.services.tags import Announcement, ServiceState
-from gossipd.model.stops import StopKind
 
 FIELD_BYTES_MAX = 48 << 10
 """The size limit of the field, which shares a datagram with the message and the names of the members."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from enum import Enum
 
 from gossipd.daemon.health.faults import Fault
-from gossipd.model.advice import advise, command
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import TroubleCause
 
 
 class NoticeKind(Enum):

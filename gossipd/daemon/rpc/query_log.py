@@ -7,10 +7,10 @@ from collections.abc import Collection
 from enum import Enum
 
 from gossipd.core.commands import QueryAnswer, QueryOutcome, StartQuery
-from gossipd.model.command_text import CommandText
-from gossipd.model.copy_script import CopyStep
-from gossipd.model.handlers import EXEC_QUERY
-from gossipd.model.statement import run_id_of
+from gossipd.model.commands.command_text import CommandText
+from gossipd.model.commands.copy_script import CopyStep
+from gossipd.model.commands.handlers import EXEC_QUERY
+from gossipd.model.signatures.statement import run_id_of
 
 NAMES_MAX = 50  # Each list of members in a log line is cut off after this many names.
 LABEL_MAX = 200  # The client's label is cut off after this many characters.

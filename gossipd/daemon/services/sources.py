@@ -27,9 +27,9 @@ from gossipd.daemon.services.source_files import FILES_MAX, SourceFile, scan
 from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
 from gossipd.daemon.state.write_faults import write_fault
 from gossipd.daemon.system.threads import in_thread
-from gossipd.model.advice import Advice, advise, command
+from gossipd.model.health.advice import Advice, advise, command
+from gossipd.model.health.troubles import TroubleCause, first_few
 from gossipd.model.services.tags import SERVICE_PREFIX, announced_instances, instance_id
-from gossipd.model.troubles import TroubleCause, first_few
 
 RECORD_SUFFIX = ".sources"  # The record's path is that of the snapshot, with this suffix.
 POLL_S = 0.2

@@ -13,9 +13,9 @@ from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog, services_of
+from gossipd.model.health.troubles import Trouble, TroubleCause
 from gossipd.model.services.catalog import Catalog, SimilarInstances
 from gossipd.model.services.tags import ServiceState
-from gossipd.model.troubles import Trouble, TroubleCause
 
 
 class ServiceTroubles:

@@ -13,8 +13,8 @@ from gossipd.core.serf.tags import require_room
 from gossipd.core.wire.codec import META_MAX
 from gossipd.daemon.access import Permissions, UnknownAccountError, read_permissions
 from gossipd.errors import CommandError, ConfigError
+from gossipd.model.health.troubles import first_few
 from gossipd.model.services.tags import announced_instances
-from gossipd.model.troubles import first_few
 
 NAMED_MAX = 20  # A message names so many of the instances that do not fit.
 

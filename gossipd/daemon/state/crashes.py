@@ -22,8 +22,8 @@ from gossipd.daemon.health.faults import RECURRENCE_WINDOW_S, RECURRENCES_KEPT, 
 from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
 from gossipd.daemon.system.threads import in_thread
-from gossipd.model.advice import advise, command
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import TroubleCause
 
 SUFFIX = ".running"  # The file's path is that of the snapshot, with this suffix.
 RESTARTS_MIN = 2  # This many unexpected restarts within RECURRENCE_WINDOW_S are a crash loop.

@@ -13,7 +13,8 @@ from gossipd.config.schema import Config
 from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.tags import decode_tags
 from gossipd.daemon.health.faults import Fault
-from gossipd.model.advice import advise, command
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import TroubleCause
 from gossipd.model.services.tags import (
     DRAIN_ALL,
     LABELS_TAG,
@@ -27,7 +28,6 @@ from gossipd.model.services.tags import (
     is_from_settings,
     service_tags,
 )
-from gossipd.model.troubles import TroubleCause
 
 
 class EarlierRun(NamedTuple):

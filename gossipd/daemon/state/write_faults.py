@@ -8,8 +8,8 @@ from shlex import quote
 
 from gossipd.daemon.health.faults import Fault, Faults, shortage_fault
 from gossipd.errors import ConfigError
-from gossipd.model.advice import advise, command
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import TroubleCause
 
 # While a file does not change, the daemon checks this often that it is still there. trio ends a thread that has been
 # idle for 10 s, so a longer interval would start a new one each time.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from gossipd.model.stops import StopKind
+from gossipd.model.members.stops import StopKind
 
 # The last one is the script of docs/deploys.md, which stops the daemon a few seconds before it reboots.
 _REBOOT_UNITS = {b"reboot.target", b"kexec.target", b"soft-reboot.target", b"gossipd-reboot.service"}

@@ -24,9 +24,9 @@ from gossipd.daemon.rpc.records import member_record
 from gossipd.daemon.services.catalog import CurrentCatalog, services_of
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.daemon.state.snapshot import CLOCKS_S
+from gossipd.model.health.troubles import traits_of
 from gossipd.model.services.catalog import Catalog
 from gossipd.model.services.tags import announced_instances
-from gossipd.model.troubles import traits_of
 from tests.sim.histories.model import Machine
 from tests.sim.host import Host
 from tests.sim.recorders import write_snapshot

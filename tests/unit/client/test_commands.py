@@ -8,8 +8,8 @@ import pytest
 
 from gossipd.client import ClientError, commands
 from gossipd.client.commands import run_command
-from gossipd.model.exec_payload import INPUT_BYTES_MAX
-from gossipd.model.statement import run_id_of
+from gossipd.model.commands.exec_payload import INPUT_BYTES_MAX
+from gossipd.model.signatures.statement import run_id_of
 from tests.support.pages import text_of
 from tests.support.ssh_keys import make_home, make_keys
 from tests.support.virtual_cluster import install_cluster

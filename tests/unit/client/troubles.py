@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 from gossipd.client.blocking import Health, Trouble
 from gossipd.client.operations.health import Report
-from gossipd.model.advice import advice_text, advise, command
-from gossipd.model.troubles import SPLIT_ADVICE, SPLIT_REASON
+from gossipd.model.health.advice import advice_text, advise, command
+from gossipd.model.health.troubles import SPLIT_ADVICE, SPLIT_REASON
 
 NOW = 1.8e9
 HOUR = 3600

@@ -10,7 +10,7 @@ import pytest
 
 from gossipd.base.text import rfc3339
 from gossipd.ctl import journal
-from gossipd.ctl.commands.query import running
+from gossipd.ctl.commands import running
 from gossipd.ctl.silences import describe_end
 from gossipd.ctl.since import TIME_MAX, read_since, with_date
 from gossipd.ctl.times import read_time

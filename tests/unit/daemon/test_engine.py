@@ -30,7 +30,7 @@ from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.throttle import KINDS_MAX
 from gossipd.daemon.net.contacts import Contact
 from gossipd.errors import CommandError
-from gossipd.model.troubles import Trouble
+from gossipd.model.health.troubles import Trouble
 from tests.support.fakenode import FakeMachine, FakeNode, refusing
 from tests.support.memory import MemoryNetwork
 from tests.support.serf import broken

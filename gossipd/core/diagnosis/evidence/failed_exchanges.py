@@ -11,7 +11,7 @@ from gossipd.core.diagnosis.paths.path import Path
 from gossipd.core.diagnosis.rules import wording
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.state import MemberStates
-from gossipd.model.troubles import Trouble, TroubleCause, first_few
+from gossipd.model.health.troubles import Trouble, TroubleCause, first_few
 
 FAILURES_MIN = 3
 FAILURES_KEPT = 8

@@ -17,7 +17,7 @@ from gossipd.core.serf.members.roster import Roster
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
-from gossipd.model.troubles import Trouble, TroubleCause, traits_of
+from gossipd.model.health.troubles import Trouble, TroubleCause, traits_of
 
 FINDING_KEPT_INTERVALS = 90
 """A finding expires this many probe intervals after it was last observed, plus the time for two rounds of probes."""

@@ -14,7 +14,7 @@ from random import Random
 
 from gossipd.core.diagnosis.paths.messages import Hint, encode_hints
 from gossipd.core.swim.state import MemberStates
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health.troubles import Trouble, TroubleCause
 
 HINTS_MAX = 256
 """The most hints that a node holds. Further ones are ignored, unless they are its own."""

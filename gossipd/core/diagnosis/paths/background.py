@@ -26,7 +26,7 @@ from gossipd.core.diagnosis.paths.rounds import Rounds
 from gossipd.core.diagnosis.paths.tester import Tester
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import ALIVE, Member
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 
 WATCHED = 3
 ROUTINE_INTERVALS = 105

@@ -23,7 +23,7 @@ from gossipd.core.swim.config import SwimConfig
 from gossipd.core.swim.probe import FIREWALL_ERROR
 from gossipd.core.swim.probe_history import BEHIND_S
 from gossipd.core.wire.reasons import KEY_REASONS, OTHER_CLUSTER, RESET, WRONG_LABEL
-from gossipd.model.troubles import Reason, TroubleCause, traits_of
+from gossipd.model.health.troubles import Reason, TroubleCause, traits_of
 
 SILENT_PINGS = 5
 """A member does not respond if this many pings in a row are lost, and TCP fails too."""

@@ -30,7 +30,7 @@ from gossipd.core.wire.codec import (
 )
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 
 REASON_BYTES_MAX = 200
 """The reason of a trouble is cut to this length on the wire."""

@@ -13,7 +13,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.diagnosis.evidence.signs import NO_SIGN, Sign
 from gossipd.core.diagnosis.paths.messages import PathReport
 from gossipd.core.failures import ExchangeFailure
-from gossipd.model.troubles import Reason, TroubleCause
+from gossipd.model.health.troubles import Reason, TroubleCause
 
 PINGS_KEPT = 600
 """The number of small pings that a path remembers. It takes about 250 to tell 10 % loss from 2 %."""

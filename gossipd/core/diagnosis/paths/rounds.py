@@ -25,7 +25,7 @@ from gossipd.core.diagnosis.rules import wording
 from gossipd.core.effects import Effect, OpenExchange, Reply
 from gossipd.core.swim.config import SwimConfig
 from gossipd.errors import CommandError
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 
 ROUND_TIMEOUTS = 3.6
 """The longest duration of a round, in probe timeouts. That is 1.8 s with the default settings."""

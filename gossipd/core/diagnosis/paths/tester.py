@@ -34,7 +34,7 @@ from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Ack, Err, IndirectPing, Message, Ping
 from gossipd.core.wire.reasons import OTHER_CLUSTER
 from gossipd.errors import WireError
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 
 PATHS_MAX = 64
 """The most paths that are kept. One more replaces the path that was tested least recently."""

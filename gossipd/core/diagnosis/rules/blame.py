@@ -14,8 +14,8 @@ from typing import NamedTuple
 from gossipd.core.addresses import Address
 from gossipd.core.diagnosis.paths.path import TESTS, TESTS_OF_THIS_NODE, Result, Symptom, Test
 from gossipd.core.diagnosis.rules import wording
-from gossipd.model.advice import advise
-from gossipd.model.troubles import Trouble, TroubleCause, first_few
+from gossipd.model.health.advice import advise
+from gossipd.model.health.troubles import Trouble, TroubleCause, first_few
 
 _SELF_EVIDENT = (TroubleCause.ADVERTISE, TroubleCause.CRASH, TroubleCause.OVERLOAD, TroubleCause.UNKNOWN)
 """A member's own responses show these causes, or they blame nothing, so they need no control."""

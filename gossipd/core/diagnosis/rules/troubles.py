@@ -17,9 +17,9 @@ from gossipd.core.diagnosis.rules.wording import member_trouble
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.probe_history import STALL_WINDOW_S, ProbeHistory
 from gossipd.core.swim.table import Member
-from gossipd.model.advice import advise
-from gossipd.model.incidents import find_incidents
-from gossipd.model.troubles import SPLIT_ADVICE, SPLIT_REASON, Reason, Trouble, TroubleCause, traits_of
+from gossipd.model.health.advice import advise
+from gossipd.model.health.incidents import find_incidents
+from gossipd.model.health.troubles import SPLIT_ADVICE, SPLIT_REASON, Reason, Trouble, TroubleCause, traits_of
 
 KEY_MISMATCH_AGE_MAX_S = 60.0
 """A key mismatch that began this long or longer before a member failed is not the cause of the failure."""

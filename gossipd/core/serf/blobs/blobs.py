@@ -5,7 +5,7 @@ the blob over TCP when it is ready for it, so no node receives data that it has 
 message with the byte FETCH and the reference. The reply is a user message with the blob, or an error message. Only
 nodes that have sent a reference are asked, so Serf's agents and earlier versions of gossipd never see such a request.
 
-The output of a running command is fetched in the same way (model/live_output.py), but the daemon supplies it.
+The output of a running command is fetched in the same way (model/commands/live_output.py), but the daemon supplies it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Err, Message, User
 from gossipd.core.wire.stream import encode_user
-from gossipd.model.live_output import CANNOT_FOLLOW, decode_piece_request
+from gossipd.model.commands.live_output import CANNOT_FOLLOW, decode_piece_request
 
 FETCH = b"\x40"
 """The type byte of a request, far from those of Serf's messages."""

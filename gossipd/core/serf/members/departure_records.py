@@ -21,7 +21,7 @@ from gossipd.core.serf.shared import Component, SharedState
 from gossipd.core.serf.tags import service_names
 from gossipd.core.swim.causes import CAUSE_TEXT, Cause, classify
 from gossipd.core.swim.table import Member, address_of
-from gossipd.model.stops import NO_STOP
+from gossipd.model.members.stops import NO_STOP
 
 SAMPLE_MAX = 64
 """A push/pull other than a join has random samples of this many failed, missing and left members each."""

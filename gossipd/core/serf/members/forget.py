@@ -46,7 +46,7 @@ from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.messages import PushPull
 from gossipd.core.wire.reasons import BAD_TYPE
 from gossipd.errors import CommandError, WireError
-from gossipd.model.forget_errors import still_alive_error, unknown_member_error
+from gossipd.model.members.forget_errors import still_alive_error, unknown_member_error
 
 FORGOTTEN = b"\x01"
 """The start of a response from a node that has removed the members. The positions of those that it kept follow."""

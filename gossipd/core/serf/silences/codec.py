@@ -5,8 +5,8 @@ from __future__ import annotations
 from gossipd.core.wire.codec import pack, take_bool, take_name, take_str, take_uint, unpack_map
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
+from gossipd.model.health.silences import AUTHOR_BYTES_MAX, LENGTH_MAX_S, REASON_BYTES_MAX, Silence
 from gossipd.model.services.tags import NAME_LENGTH_MAX
-from gossipd.model.silences import AUTHOR_BYTES_MAX, LENGTH_MAX_S, REASON_BYTES_MAX, Silence
 
 ID_DIGITS = 8
 RECORDS_MAX = 256

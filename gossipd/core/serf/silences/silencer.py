@@ -24,8 +24,15 @@ from gossipd.core.swim.table import Member, Status
 from gossipd.core.timers import TokenBucket
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import CommandError
+from gossipd.model.health.silences import (
+    ACTIVE_MAX,
+    AUTHOR_BYTES_MAX,
+    LENGTH_MAX_S,
+    LENGTH_MIN_S,
+    REASON_BYTES_MAX,
+    Silence,
+)
 from gossipd.model.services.tags import NAME_LENGTH_MAX
-from gossipd.model.silences import ACTIVE_MAX, AUTHOR_BYTES_MAX, LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX, Silence
 
 STORED = b"\x01"
 """The response of a node that has the record."""

@@ -15,7 +15,7 @@ from dataclasses import replace
 from gossipd.core.serf.silences.codec import RECORDS_MAX, decode_silence, encode_silence
 from gossipd.core.serf.snapshot import Snapshot
 from gossipd.errors import WireError
-from gossipd.model.silences import Silence
+from gossipd.model.health.silences import Silence
 
 KEEP_S = 86400.0
 """How long a record outlasts its planned end, to correct a member that restarts with a clock that is behind."""

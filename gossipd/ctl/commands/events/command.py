@@ -28,7 +28,7 @@ from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.tables import note_on_cuts
 from gossipd.ctl.text.terminal import COLUMNS_DEFAULT, terminal_size
 from gossipd.ctl.text.wrapping import fill_lines
-from gossipd.model.tag_changes import tag_changes
+from gossipd.model.members.tag_changes import tag_changes
 
 COUNT_MAX = 10**9  # the upper limit of --count
 KINDS_WITH_REASON = ("member-failed", "member-leave", "isolated", "reconnected")  # their lines show the reason

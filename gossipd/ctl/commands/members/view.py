@@ -10,7 +10,7 @@ from gossipd.ctl.text.output import wrap_prose
 from gossipd.ctl.text.table_fitting import fit_table
 from gossipd.ctl.text.tables import count_states, is_taller_than_screen, note_on_cuts
 from gossipd.ctl.text.terminal import PROMPT_ROWS
-from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, find_incidents
+from gossipd.model.health.incidents import NOTABLE_MEMBERS_MIN, find_incidents
 from gossipd.model.ranges import name_order
 
 TYPE_CHECKING = False
@@ -129,7 +129,7 @@ def _incident_keys(cluster: list[Member]) -> list[str]:
     latest = next((incident for incident in reversed(incidents) if len(incident) >= NOTABLE_MEMBERS_MIN), None)
     if latest is None:
         return []
-    from gossipd.model.shared_tags import find_shared_tags
+    from gossipd.model.health.shared_tags import find_shared_tags
 
     alive = [member.tags for member in rest if member.status == "alive"]
     return [tag.key for tag in find_shared_tags([member.tags for member in latest], alive)]

@@ -18,12 +18,12 @@ from gossipd.client.operations.query_sender import QuerySender, Request
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.targets import Targets
 from gossipd.ctl.cli.spec_types import FOLD, JSON, JSONL
-from gossipd.ctl.commands.query.dry_run import show_batches
-from gossipd.ctl.commands.query.fold_view import FoldView
 from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.output.dry_run import show_batches
+from gossipd.ctl.commands.query.output.fold_view import FoldView
+from gossipd.ctl.commands.query.output.text_view import TextView
 from gossipd.ctl.commands.query.reporter import Reporter
 from gossipd.ctl.commands.query.selection import select_targets
-from gossipd.ctl.commands.query.text_view import TextView
 from gossipd.ctl.commands.query.views import View, clause
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.names import names_in_sentence
@@ -117,15 +117,15 @@ def _choose_view(options: QueryOptions, name: str, progress: Progress) -> View:
     if options.is_dry_run:
         return View()  # there will be no answers, and no directory must be created for them
     if arguments.flag("follow"):
-        from gossipd.ctl.commands.query.follow_view import FollowView
+        from gossipd.ctl.commands.query.output.follow_view import FollowView
 
         return FollowView(progress)
     if directory := arguments.text("output_dir"):
-        from gossipd.ctl.commands.query.directory_view import DirectoryView
+        from gossipd.ctl.commands.query.output.directory_view import DirectoryView
 
         return DirectoryView(directory, options.ack)
     if output_format in (JSON, JSONL):
-        from gossipd.ctl.commands.query.json_views import JsonLinesView, JsonView
+        from gossipd.ctl.commands.query.output.json_views import JsonLinesView, JsonView
 
         return JsonView(name) if output_format == JSON else JsonLinesView(progress)
     return FoldView(options.ack) if output_format == FOLD else TextView(progress, options.ack)

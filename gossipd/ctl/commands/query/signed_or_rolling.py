@@ -14,8 +14,8 @@ from gossipd.client.operations.rolling import preview_batches, run_in_batches
 from gossipd.client.operations.signing import run_signed
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.client.operations.targets import Targets
-from gossipd.ctl.commands.query.dry_run import show_batches
 from gossipd.ctl.commands.query.options import QueryOptions
+from gossipd.ctl.commands.query.output.dry_run import show_batches
 from gossipd.ctl.commands.query.plain import PlainQuery
 from gossipd.ctl.commands.query.resume import StoppedRun, cancel_command
 from gossipd.ctl.commands.query.signing_advice import list_keys, signing_failure

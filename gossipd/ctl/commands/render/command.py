@@ -24,9 +24,9 @@ from gossipd.ctl.text.names import names_by_reason
 from gossipd.ctl.text.output import CommandFailed, Exit, warn, write_error
 from gossipd.files.links import ForeignLink, resolve
 from gossipd.files.writer import read_if_exists
-from gossipd.model.generated_files import MARK
-from gossipd.model.left_out import left_out_line
-from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
+from gossipd.model.rendering.generated_files import MARK
+from gossipd.model.rendering.left_out import left_out_line
+from gossipd.model.rendering.panic_threshold import KEEPS_FAILED_MEMBERS
 from gossipd.render.block import Block, Parts
 from gossipd.render.jinja_install import jinja2_install_command
 from gossipd.render.managed_file import ManagedFile, Rejected, lock_directory

@@ -21,7 +21,7 @@ from gossipd.ctl.commands.render.rejections import without_bad_values
 from gossipd.ctl.commands.render.selection import Selection, members_in_text, providers_of, read_text
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.names import names_in_sentence
-from gossipd.model.generated_files import hidden_sibling
+from gossipd.model.rendering.generated_files import hidden_sibling
 from gossipd.model.services.catalog import service_status
 from gossipd.model.services.tags import ServiceState
 from gossipd.re2.machine import Regex

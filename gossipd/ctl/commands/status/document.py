@@ -8,7 +8,7 @@ from gossipd.base.text import printable, rfc3339
 from gossipd.client.blocking import Trouble
 from gossipd.client.operations.health import Report
 from gossipd.ctl.silences import silence_json
-from gossipd.model.trouble_groups import TroubleGroup, by_importance, group_troubles
+from gossipd.model.health.trouble_groups import TroubleGroup, by_importance, group_troubles
 
 
 def status_json(report: Report, now: float) -> dict[str, object]:

@@ -11,9 +11,9 @@ from gossipd.client.operations.health import Report
 from gossipd.ctl.commands.status.screen import headline, when_left
 from gossipd.ctl.public_health import public_health
 from gossipd.ctl.text.names import names_in_sentence
-from gossipd.model.advice import advice_text
-from gossipd.model.trouble_groups import group_troubles
-from gossipd.model.troubles import NAMES_SHOWN, THIS_MACHINE, TroubleCause, details_advice
+from gossipd.model.health.advice import advice_text
+from gossipd.model.health.trouble_groups import group_troubles
+from gossipd.model.health.troubles import NAMES_SHOWN, THIS_MACHINE, TroubleCause, details_advice
 
 TEXT_BYTES_MAX = 800  # This leaves room for the performance data, because NRPE 2 passes on only the first 1 KiB.
 NAMES_WIDTH = 100  # Each list of names is cut to this width, so that it does not displace its reason.

@@ -17,11 +17,11 @@ from gossipd.ctl.silences import describe_end, describe_scope
 from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import BOLD, colored, colors_wanted
 from gossipd.ctl.text.wrapping import rows_needed, wrap
-from gossipd.model.advice import Advice, AdvicePart, advice_text, advise
-from gossipd.model.incidents import LENGTH_MAX_S
+from gossipd.model.health.advice import Advice, AdvicePart, advice_text, advise
+from gossipd.model.health.incidents import LENGTH_MAX_S
+from gossipd.model.health.trouble_groups import TroubleGroup, group_troubles
+from gossipd.model.health.troubles import THIS_MACHINE, TroubleCause, first_few
 from gossipd.model.ranges import name_order
-from gossipd.model.trouble_groups import TroubleGroup, group_troubles
-from gossipd.model.troubles import THIS_MACHINE, TroubleCause, first_few
 
 INDENT = "    "
 PIPE_COLUMNS = 400  # In a pipe, each sentence stays on one line, and only long lists of names are broken.

@@ -13,9 +13,9 @@ from gossipd.client.blocking import Member, Trouble
 from gossipd.client.operations.health import Report
 from gossipd.ctl.commands.status.screen import headline
 from gossipd.ctl.commands.web.sources import Reading
+from gossipd.model.health.trouble_groups import TroubleGroup, group_troubles
+from gossipd.model.health.troubles import TroubleCause, traits_of
 from gossipd.model.ranges import name_order
-from gossipd.model.trouble_groups import TroubleGroup, group_troubles
-from gossipd.model.troubles import TroubleCause, traits_of
 
 SORT_KEYS_MAX = 16384  # enough for the names, addresses and tags of several thousand members
 

@@ -21,11 +21,11 @@ from gossipd.ctl.commands.web.timeline import Row, incidents_of, ranges_of, row_
 from gossipd.ctl.silences import describe_scope
 from gossipd.ctl.text.cutting import ELLIPSIS
 from gossipd.ctl.text.short_names import shorten_names
-from gossipd.model.incidents import LENGTH_MAX_S
+from gossipd.model.health.incidents import LENGTH_MAX_S
+from gossipd.model.health.shared_tags import SharedTag
+from gossipd.model.health.trouble_groups import as_example
+from gossipd.model.health.troubles import NAMES_SHOWN
 from gossipd.model.services.tags import ServiceState
-from gossipd.model.shared_tags import SharedTag
-from gossipd.model.trouble_groups import as_example
-from gossipd.model.troubles import NAMES_SHOWN
 
 NAME_WIDTH = 24  # longer names lose their domains
 TAG_VALUES_MAX = 100  # a tag with more values than this is not offered as a filter, but can be searched

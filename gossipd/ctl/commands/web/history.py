@@ -18,8 +18,8 @@ from operator import attrgetter
 from gossipd.ctl import event_lines
 from gossipd.ctl.commands.web.cluster import Cluster, State
 from gossipd.ctl.commands.web.sources import Change
-from gossipd.model.history import OUTAGE, OUTAGE_OVER
-from gossipd.model.troubles import THIS_MACHINE, TroubleCause
+from gossipd.model.health.history import OUTAGE, OUTAGE_OVER
+from gossipd.model.health.troubles import THIS_MACHINE, TroubleCause
 
 SEEN_MAX = 5000  # how many past episodes the server remembers from its own readings
 TOLERANCE_S = 1.0  # the journal and the daemon may date one change this far apart

@@ -19,7 +19,7 @@ from gossipd.ctl.journal import (
 from gossipd.ctl.public_health import public_health
 from gossipd.ctl.since import read_since, since_option
 from gossipd.ctl.text.output import warn
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 
 CHANGES_MAX = 5000  # how many of the newest journal events are read
 DEFAULT_SINCE = "1h"

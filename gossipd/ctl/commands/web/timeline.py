@@ -11,8 +11,8 @@ from typing import NamedTuple
 from gossipd.base.text import to_bytes
 from gossipd.ctl.commands.web.cluster import URGENCY, Cluster, State
 from gossipd.ctl.commands.web.history import Ending, Episode, History
-from gossipd.model.incidents import NOTABLE_MEMBERS_MIN, find_incidents
-from gossipd.model.shared_tags import SharedTag, find_shared_tags
+from gossipd.model.health.incidents import NOTABLE_MEMBERS_MIN, find_incidents
+from gossipd.model.health.shared_tags import SharedTag, find_shared_tags
 
 PERIOD_MIN_S = 60.0  # the period of --since is shown at least this long
 WEIGHT_HALVED_S = 3600.0  # an incident of this age counts like a new one of half its size

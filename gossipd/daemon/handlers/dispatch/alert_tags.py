@@ -14,7 +14,7 @@ from gossipd.core.alerting.topics import TOPICS_MAX
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import Member
 from gossipd.daemon.slices import map_in_slices
-from gossipd.model.trouble_groups import shared_tags_of
+from gossipd.model.health.trouble_groups import shared_tags_of
 
 
 async def with_shared_tags(report: Report, members: list[Member]) -> Report:

@@ -30,9 +30,9 @@ from gossipd.daemon.handlers.launch.log_text import output_tail
 from gossipd.daemon.handlers.launch.process import ProcessResult, not_run
 from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.tasks import Tasks, open_tasks
-from gossipd.model import history
-from gossipd.model.advice import advise, command
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health import history
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import Trouble, TroubleCause
 
 STEP_MIN_S = 0.02  # The pause between two steps, so that a bug cannot make the loop spin.
 ERROR_CHARACTERS_MAX = 300  # `status` shows this much of the end of a failed script's output.

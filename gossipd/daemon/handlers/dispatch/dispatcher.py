@@ -60,7 +60,7 @@ from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.errors import CommandError
-from gossipd.model.live_output import Piece, PieceRequest
+from gossipd.model.commands.live_output import Piece, PieceRequest
 
 # At most this many events wait for one script. Further events are dropped, counted and logged.
 EVENTS_MAX = 2048

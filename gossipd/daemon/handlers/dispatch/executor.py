@@ -39,7 +39,7 @@ from gossipd.daemon.handlers.signatures.claim import (
 )
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
 from gossipd.daemon.slices import map_in_slices
-from gossipd.model.exec_payload import is_control_request
+from gossipd.model.commands.exec_payload import is_control_request
 
 # At most this many scripts run at the same time, across all handlers.
 CHILDREN_MAX = 64

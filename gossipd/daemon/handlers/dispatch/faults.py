@@ -33,8 +33,8 @@ from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import REVOKED_SUFFIX, CannotVerify
 from gossipd.daemon.health.faults import Fault, Faults, shortage_fault
-from gossipd.model.advice import Advice, advise, command
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.advice import Advice, advise, command
+from gossipd.model.health.troubles import TroubleCause
 
 FAILURES_MIN = 2  # A handler for events or queries is a fault after this many failures in a row.
 FAILURE_KEPT_S = 3600.0  # It stops being one if it does not run again for this long.

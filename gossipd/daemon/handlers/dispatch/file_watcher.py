@@ -24,8 +24,9 @@ from gossipd.daemon.handlers.dispatch.faults import HandlerRecord
 from gossipd.daemon.state.files import read_small_file
 from gossipd.daemon.state.write_faults import VERIFY_S
 from gossipd.daemon.system.threads import in_thread
-from gossipd.model.advice import advise, command
-from gossipd.model.generated_files import (
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import first_few
+from gossipd.model.rendering.generated_files import (
     MARKER_ADVICE,
     WHOLE,
     GeneratedPart,
@@ -35,7 +36,6 @@ from gossipd.model.generated_files import (
     parts_in_output,
     record_path,
 )
-from gossipd.model.troubles import first_few
 
 GRACE_S = 20.0  # A change must last this long, because a run by hand records its text only after its reload.
 

@@ -33,9 +33,9 @@ from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import WireError
-from gossipd.model import history
-from gossipd.model.advice import advise, command
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health import history
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import TroubleCause
 
 ASKS_MAX = 8  # A member asks so often while another one is asking too, and then runs the job.
 PAUSE_S = 1.0  # The longest pause between those attempts.

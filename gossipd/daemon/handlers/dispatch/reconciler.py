@@ -52,10 +52,10 @@ from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.readiness import NO_DOUBTS, ViewReadiness
 from gossipd.daemon.slices import map_in_slices
 from gossipd.daemon.tasks import open_tasks
-from gossipd.model.advice import advise, command
-from gossipd.model.left_out import LeftOut, read_left_out
-from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import TroubleCause
+from gossipd.model.rendering.left_out import LeftOut, read_left_out
+from gossipd.model.rendering.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members
 
 POLL_INTERVAL_S = 0.5  # A deferred run checks this often whether the member list is ready.
 SETTLE_S = 2.0  # A deferred run waits this much longer, because more members are usually found right afterwards.

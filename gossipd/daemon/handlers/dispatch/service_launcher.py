@@ -43,8 +43,8 @@ from gossipd.daemon.handlers.service.protocol import (
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, missing_signature
 from gossipd.daemon.health.faults import shortage_fault
 from gossipd.daemon.tasks import open_tasks
-from gossipd.model.advice import Advice, advice_text, advise, command
-from gossipd.model.live_output import Piece, PieceRequest
+from gossipd.model.commands.live_output import Piece, PieceRequest
+from gossipd.model.health.advice import Advice, advice_text, advise, command
 
 # Sending a request may take this long, because systemd may have to start the service first.
 SEND_TIMEOUT_S = 30.0

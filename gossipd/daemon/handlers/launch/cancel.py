@@ -1,7 +1,7 @@
 """How a member cancels a running command: who may do so, what happens to its processes, and what is reported.
 
-1. `gossipctl cancel ID` (ctl/commands/query/cancel.py) sends a signed `exec` query, whose payload names the run
-   (`cancel_payload` in model/exec_payload.py).
+1. `gossipctl cancel ID` (ctl/commands/cancel.py) sends a signed `exec` query, whose payload names the run
+   (`cancel_payload` in model/commands/exec_payload.py).
 2. That query is a *control request*. It waits for no queue and for no script's slot, either in the daemon
    (dispatch/executor.py) or in the handler service (service/server.py), because hung commands may hold them all.
 3. local_launcher.py has its signature verified like that of any command. It then starts no script, but has
@@ -27,7 +27,7 @@ import trio
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.launch.process import ProcessResult, ScriptProcess
 from gossipd.daemon.handlers.launch.termination import REPAIR_ADVICE, TRANSACTION_GRACE_S
-from gossipd.model.command_list import RunningCommand
+from gossipd.model.commands.command_list import RunningCommand
 
 CANCEL_GRACE_S = 10.0  # Processes have this long to exit. That is generous, because no other run waits for a command.
 CANCELS_KEPT_MAX = 256  # So many cancels are remembered, because one may overtake its command.

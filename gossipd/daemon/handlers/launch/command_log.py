@@ -13,11 +13,11 @@ from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.signatures.claim import Claim
 from gossipd.daemon.log.fields import journal_fields
-from gossipd.model import history
-from gossipd.model.command_text import CommandText
-from gossipd.model.copy_script import CopyStep, is_unchanged
-from gossipd.model.handlers import EXEC_QUERY
-from gossipd.model.statement import run_id_of
+from gossipd.model.commands.command_text import CommandText
+from gossipd.model.commands.copy_script import CopyStep, is_unchanged
+from gossipd.model.commands.handlers import EXEC_QUERY
+from gossipd.model.health import history
+from gossipd.model.signatures.statement import run_id_of
 
 _COPY_RESULT = re.compile(rb"^(created|replaced|unchanged) /", re.MULTILINE)
 

@@ -11,7 +11,7 @@ from gossipd.core.event_filters import kind_and_name
 from gossipd.core.events import MEMBER_JOIN, HandlerEvent, MemberEvent, QueryEvent, TroubleEvent, UserEvent
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import Member
-from gossipd.model.handlers import script_input
+from gossipd.model.commands.handlers import script_input
 
 RPC_VARIABLE = b"GOSSIPCTL_RPC"
 """This variable tells `gossipctl` in a script the address of the daemon that runs the script."""

@@ -10,8 +10,8 @@ from gossipd.core.guard import Guard
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import Claim
-from gossipd.model.advice import Advice, advice_text
-from gossipd.model.live_output import Piece, PieceRequest
+from gossipd.model.commands.live_output import Piece, PieceRequest
+from gossipd.model.health.advice import Advice, advice_text
 
 Finish = Callable[[float, Callable[[], None]], Awaitable[ProcessResult]]
 """A function `finish(timeout_s, on_near_timeout)` that waits for a started script and returns its result.

@@ -20,12 +20,12 @@ from gossipd.daemon.handlers.launch.running_commands import RunningCommands
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
 from gossipd.daemon.system.threads import in_thread
-from gossipd.model.command_list import RunningCommand
-from gossipd.model.command_text import CommandText
-from gossipd.model.exec_payload import is_list_request, run_to_cancel
-from gossipd.model.handlers import EXEC_QUERY
-from gossipd.model.live_output import Piece, PieceRequest
-from gossipd.model.statement import run_id_of
+from gossipd.model.commands.command_list import RunningCommand
+from gossipd.model.commands.command_text import CommandText
+from gossipd.model.commands.exec_payload import is_list_request, run_to_cancel
+from gossipd.model.commands.handlers import EXEC_QUERY
+from gossipd.model.commands.live_output import Piece, PieceRequest
+from gossipd.model.signatures.statement import run_id_of
 
 if TYPE_CHECKING:  # The module is loaded only when a handler has `signers`.
     from gossipd.daemon.handlers.signatures.verifier import Verifier

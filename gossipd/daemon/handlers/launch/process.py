@@ -25,7 +25,7 @@ from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX
 from gossipd.daemon.handlers.launch.subreaper import Subreaper
 from gossipd.daemon.handlers.launch.termination import KILL_GRACE_S, REPAIR_ADVICE, Termination, discard_output
 from gossipd.daemon.handlers.launch.user import User
-from gossipd.model.live_output import Piece
+from gossipd.model.commands.live_output import Piece
 
 # This many bytes from the end of a script's output are kept, as in Serf.
 OUTPUT_BYTES_MAX = 8192

@@ -14,8 +14,8 @@ from gossipd.core.event_filters import QUERY
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, ProcessResult, not_run
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import Refused
-from gossipd.model.exec_payload import is_control_request
-from gossipd.model.handlers import EXEC_QUERY
+from gossipd.model.commands.exec_payload import is_control_request
+from gossipd.model.commands.handlers import EXEC_QUERY
 
 KEPT_QUERIES_MAX = 256  # The service keeps the results of this many queries, and then drops the oldest.
 # Finished scripts whose results cannot be reported yet keep this much output in all. Beyond that, 8 KiB of each remain.

@@ -9,8 +9,8 @@ from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.launch.cancel import CancellableRun, Cancels
 from gossipd.daemon.handlers.launch.launcher import Finish
 from gossipd.daemon.handlers.launch.process import ProcessResult, ScriptProcess, not_run
-from gossipd.model.command_list import RunningCommand, encode_list
-from gossipd.model.live_output import Piece, PieceRequest
+from gossipd.model.commands.command_list import RunningCommand, encode_list
+from gossipd.model.commands.live_output import Piece, PieceRequest
 
 
 class RunningCommands:

@@ -32,7 +32,7 @@ from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTE
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused
 from gossipd.errors import WireError
-from gossipd.model.live_output import Piece, decode_piece
+from gossipd.model.commands.live_output import Piece, decode_piece
 
 REQUEST_BYTES_MAX = 16 << 20  # A join of 65,000 members with 100 bytes of tags each takes 10 MB.
 REPLY_BYTES_MAX = 64 << 10  # This is ample for 8 KiB of output, and is all that earlier daemons accept.

@@ -54,9 +54,9 @@ from gossipd.daemon.log.throttle import Throttle
 from gossipd.daemon.system.systemd import Notifier
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks
-from gossipd.model.command_text import is_copy_piece
-from gossipd.model.exec_payload import is_control_request
-from gossipd.model.live_output import decode_piece_request
+from gossipd.model.commands.command_text import is_copy_piece
+from gossipd.model.commands.exec_payload import is_control_request
+from gossipd.model.commands.live_output import decode_piece_request
 
 IDLE_S = 30.0  # The service exits after this long without work. systemd starts it again for the next request.
 SOCKET_CHECK_S = 0.2  # The service checks this often whether its socket unit has been stopped.

@@ -11,8 +11,8 @@ from fnmatch import fnmatchcase
 from gossipd.base.text import format_duration
 from gossipd.daemon.handlers.signatures.claim import Refused
 from gossipd.daemon.handlers.signatures.signers_file import Signer, SignersFile, clean_comment
-from gossipd.model.ssh_keys import Certificate, key_fingerprint, type_of
-from gossipd.model.statement import quoted
+from gossipd.model.signatures.ssh_keys import Certificate, key_fingerprint, type_of
+from gossipd.model.signatures.statement import quoted
 
 _RSA_ALGORITHMS = ("rsa-sha2-256", "rsa-sha2-512")  # sshd's default CASignatureAlgorithms has only these for RSA.
 

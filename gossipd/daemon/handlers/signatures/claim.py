@@ -8,7 +8,7 @@ from typing import NamedTuple
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import QUERY, matches_kind_and_name
 from gossipd.daemon.handlers.launch.user import HandlerError
-from gossipd.model.handlers import REFUSAL_PREFIX
+from gossipd.model.commands.handlers import REFUSAL_PREFIX
 
 REVOKED_SUFFIX = ".revoked"  # The path of a signers file and this suffix give the path of its revocation list.
 REFUSAL_LOG_INTERVAL_S = 10.0  # Any member can cause refusals, so those of one script are logged at most this often.

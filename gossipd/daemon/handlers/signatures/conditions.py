@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from gossipd.core.serf.queries.filters import Filters, encode_filters
 from gossipd.daemon.handlers.signatures.claim import Claim, Refused
-from gossipd.model.statement import CLOCK_SKEW_S, InvalidStatement, Statement, input_digest, parse_statement, quoted
+from gossipd.model.signatures.statement import (
+    CLOCK_SKEW_S,
+    InvalidStatement,
+    Statement,
+    input_digest,
+    parse_statement,
+    quoted,
+)
 
 
 def verify_statement(line: bytes, query_name: str, stdin: bytes, claim: Claim, wall_time: float) -> Statement:

@@ -20,7 +20,7 @@ from gossipd.config.source import decode_text, open_regular_file
 from gossipd.daemon.handlers.signatures.claim import REVOKED_SUFFIX
 from gossipd.daemon.handlers.signatures.signers_file import KEY_IN_TEXT
 from gossipd.errors import ConfigError
-from gossipd.model.ssh_keys import decode_key, format_key, is_complete, key_fingerprint, plain_key, type_of
+from gossipd.model.signatures.ssh_keys import decode_key, format_key, is_complete, key_fingerprint, plain_key, type_of
 
 LIST_BYTES_MAX = 4 << 20  # This is enough for 7,000 RSA keys as text, or half a million serial numbers in a KRL.
 KRL_TIMEOUT_S = 5.0

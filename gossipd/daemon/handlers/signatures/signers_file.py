@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 
 from gossipd.config.source import read_text
 from gossipd.errors import ConfigError
-from gossipd.model.ssh_keys import (
+from gossipd.model.signatures.ssh_keys import (
     CERTIFICATE_SUFFIX,
     FIELD_COUNTS,
     decode_key,

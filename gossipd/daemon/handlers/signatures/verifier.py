@@ -1,11 +1,11 @@
 """Decides, just before a script starts, whether a signer has allowed this run: on this machine, now, and once.
 
-model/statement.py has the format of a signature, and conditions.py compares its statement with the query. All
+model/signatures/statement.py has the format of a signature, and conditions.py compares its statement with the query. All
 cryptography is done by ssh-keygen, and the statement is parsed only after ssh-keygen has accepted it. The steps that
 cost least come first, and queries are verified one at a time in the order of their arrival, because any member can send
 them. The daemon imports this module only if it starts the scripts of handlers with `signers` itself.
 
-A signature may offer several identities of its key (model/ssh_signatures.py). The first one that any handler for the
+A signature may offer several identities of its key (model/signatures/ssh_signatures.py). The first one that any handler for the
 query accepts counts for all of them, so that a command does not run once for each identity, as different users.
 """
 
@@ -36,12 +36,12 @@ from gossipd.daemon.handlers.signatures.used_signatures import UsedSignatures
 from gossipd.daemon.state.files import state_file
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import ConfigError
-from gossipd.model.command_text import CommandText
-from gossipd.model.copy_script import CopyStep
-from gossipd.model.handlers import EXEC_QUERY
-from gossipd.model.ssh_keys import key_fingerprint, parse_certificate, split_field, type_of
-from gossipd.model.ssh_signatures import ARMORED_BYTES_MAX, SshSignature, parse_ssh_signature
-from gossipd.model.statement import NAMESPACE, quoted, run_id_of, split_signature
+from gossipd.model.commands.command_text import CommandText
+from gossipd.model.commands.copy_script import CopyStep
+from gossipd.model.commands.handlers import EXEC_QUERY
+from gossipd.model.signatures.ssh_keys import key_fingerprint, parse_certificate, split_field, type_of
+from gossipd.model.signatures.ssh_signatures import ARMORED_BYTES_MAX, SshSignature, parse_ssh_signature
+from gossipd.model.signatures.statement import NAMESPACE, quoted, run_id_of, split_signature
 
 VERIFY_TIMEOUT_S = 10.0  # This limits the verification of one query, including its work on the disk.
 REASONS_MAX = 3  # A refusal gives the reasons for this many identities.

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from gossipd.client.blocking import ConnectionLost
 from gossipd.client.operations import follow
 from gossipd.client.operations.query_sender import Request
-from gossipd.model.live_output import CANNOT_FOLLOW, Piece, decode_piece_request
+from gossipd.model.commands.live_output import CANNOT_FOLLOW, Piece, decode_piece_request
 from tests.support.processes import wait_until
 
 

@@ -15,9 +15,9 @@ from gossipd.client.operations.signing_errors import KeygenFailed
 from gossipd.config.loader import load
 from gossipd.daemon.handlers.signatures.claim import Claim, Refused
 from gossipd.daemon.handlers.signatures.verifier import REASONS_MAX, Verifier
-from gossipd.model.ssh_keys import decode_key
-from gossipd.model.ssh_signatures import ALTERNATIVES_MAX, ARMORED_BYTES_MAX, parse_ssh_signature
-from gossipd.model.statement import join_signature, split_signature
+from gossipd.model.signatures.ssh_keys import decode_key
+from gossipd.model.signatures.ssh_signatures import ALTERNATIVES_MAX, ARMORED_BYTES_MAX, parse_ssh_signature
+from gossipd.model.signatures.statement import join_signature, split_signature
 from tests.support.ssh_keys import signed_by
 from tests.unit.client.operations import test_signing
 from tests.unit.daemon.handlers.signing import a_key, handler_table, ssh_keygen

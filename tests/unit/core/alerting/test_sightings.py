@@ -8,7 +8,7 @@ import pytest
 
 from gossipd.core.alerting.sightings import GATHER_S, SIGHTINGS_MAX, Shown, Sightings, due_news
 from gossipd.core.alerting.topics import IMPAIRED, INSTANCE, LOST, Topic
-from gossipd.model.episodes import MEMORY_S, QUIET_S, RELAPSE_QUIET_S, UNSTEADY_QUIET_MAX_S
+from gossipd.model.health.episodes import MEMORY_S, QUIET_S, RELAPSE_QUIET_S, UNSTEADY_QUIET_MAX_S
 
 A, B, PATH_TO_A = Topic("a", LOST), Topic("b", LOST), Topic("a", IMPAIRED)
 WEB_ON_A, WEB_ON_B = Topic("a", INSTANCE, "web"), Topic("b", INSTANCE, "web")

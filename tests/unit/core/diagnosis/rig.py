@@ -22,7 +22,7 @@ from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.codec import decode, encode
 from gossipd.core.wire.messages import Ack, Dead, IndirectPing, Ping
 from gossipd.core.wire.packet import Envelope
-from gossipd.model.troubles import Reason, TroubleCause
+from gossipd.model.health.troubles import Reason, TroubleCause
 from tests.support.swim import alive
 
 OWN = ("10.0.0.100", 7946)

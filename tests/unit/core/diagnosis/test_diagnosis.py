@@ -26,7 +26,7 @@ from gossipd.core.wire.codec import decode, encode
 from gossipd.core.wire.messages import Ack, Err, Nack, Ping, PushPull, Suspect
 from gossipd.core.wire.reasons import CLOSED, DECRYPT_FAILED, NO_KEY, RESET, WRONG_LABEL
 from gossipd.errors import CommandError, WireError
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health.troubles import Trouble, TroubleCause
 from tests.support.swim import alive
 from tests.unit.core.diagnosis.rig import ELSEWHERE, OWN, OWN_TEXT, REFUSED, START, Rig
 

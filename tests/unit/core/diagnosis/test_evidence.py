@@ -11,7 +11,7 @@ from gossipd.core.diagnosis.paths.tester import BEHIND_FRESH_S
 from gossipd.core.diagnosis.rules.troubles import UNDECIDED_KEPT_S
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.probe_history import BEHIND_TIMERS
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 from tests.unit.core.diagnosis.rig import REFUSED, START, TIMEOUT, Rig
 
 NO_REPLY = ExchangeFailure(FailureKind.READ_TIMEOUT)

@@ -18,7 +18,7 @@ from gossipd.core.swim.claim_verification import UNANSWERED_MAX
 from gossipd.core.wire.codec import encode, pack
 from gossipd.core.wire.messages import Ack, Alive, Ping
 from gossipd.errors import WireError
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 from tests.support.swim import NON_MEMBER, Bench
 
 FAILING = Hint("bea", TroubleCause.HANDLER, "it fails", 5, 0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossipd.core.services.troubles import TROUBLES_MAX, Explanation, service_troubles
-from gossipd.model.advice import advise, command
+from gossipd.model.health.advice import advise, command
 from tests.support.members import build_member
 from tests.unit.model.services.test_catalog import DOWN, DRAINED, UP, catalog_of, member
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.model.copy_script import Copy, whole_payload
-from gossipd.model.file_checks import NAME_END_LENGTH_MAX
+from gossipd.model.commands.copy_script import Copy, whole_payload
+from gossipd.model.commands.file_checks import NAME_END_LENGTH_MAX
 from tests.support.require import need_program
 
 pytestmark = pytest.mark.slow

@@ -15,8 +15,8 @@ import pytest
 from gossipd.daemon.state.files import LockedFile
 from gossipd.files.links import LINKS_MAX
 from gossipd.files.permissions import ACL_ATTRIBUTE, FilePermissions
-from gossipd.model.copy_script import Copy, whole_payload
-from gossipd.model.exec_payload import INPUT_BYTES_MAX
+from gossipd.model.commands.copy_script import Copy, whole_payload
+from gossipd.model.commands.exec_payload import INPUT_BYTES_MAX
 from tests.support.disks import small_disk
 from tests.support.require import need, need_program, need_root
 

@@ -19,7 +19,7 @@ from gossipd.core.wire.messages import PushPullEntry
 from gossipd.daemon.address.advertise import Advertised
 from gossipd.daemon.address.learning import ALTERNATIVES_MAX, BACKOFF_MAX_S, GRACE_S, REVIEW_INTERVAL_S, AddressLearner
 from gossipd.daemon.net.contacts import Contact
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health.troubles import Trouble, TroubleCause
 from tests.support.addresses import fake_interfaces
 from tests.support.virtual import in_virtual_time
 

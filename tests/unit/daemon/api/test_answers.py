@@ -12,7 +12,7 @@ from gossipd.core.api.requests import PARAMETERS_MAX
 from gossipd.daemon.api.view import BODIES_MAX
 from gossipd.daemon.dns.view import HOLD_S
 from gossipd.daemon.readiness import RETURN_TIMEOUT_S
-from gossipd.model.stops import Stop, StopKind
+from gossipd.model.members.stops import Stop, StopKind
 from tests.support.name_server import look_up, provider, summary
 from tests.support.slow import sized
 from tests.support.virtual import in_virtual_time

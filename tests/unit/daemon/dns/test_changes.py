@@ -18,8 +18,8 @@ from gossipd.daemon.dns import view
 from gossipd.daemon.services import catalog
 from gossipd.daemon.services.catalog import CHANGES_MAX, REBUILD_SHARE, services_of
 from gossipd.daemon.services.troubles import ServiceTroubles
+from gossipd.model.members.stops import Stop, StopKind
 from gossipd.model.services.catalog import Catalog, instances_of, serving_providers, undrained
-from gossipd.model.stops import Stop, StopKind
 from tests.support.name_server import WEB, look_up, provider, providers, query, summary, zones_of
 from tests.support.operations import lines_run
 from tests.support.virtual import in_virtual_time

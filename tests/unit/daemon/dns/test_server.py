@@ -21,7 +21,7 @@ from gossipd.daemon.dns.server import (
     run_dns,
 )
 from gossipd.daemon.dns.view import HOLD_S, CurrentZones
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 from tests.support.memory import MemoryNetwork
 from tests.support.name_server import framed, parse, providers, query, summary
 from tests.support.virtual import in_virtual_time

@@ -20,8 +20,8 @@ from gossipd.daemon.health.faults import (
 )
 from gossipd.daemon.listening import ListeningSockets
 from gossipd.daemon.system.systemd import SocketStore
-from gossipd.model.advice import advise
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health.advice import advise
+from gossipd.model.health.troubles import Trouble, TroubleCause
 from tests.support.virtual import in_real_time
 from tests.unit.daemon.test_app import a_config
 from tests.unit.daemon.test_engine import an_engine

@@ -21,8 +21,8 @@ from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, Faults
 from gossipd.daemon.health.health import DISCOVERY_START_S, STARTING_MAX_S, Health
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.state.write_faults import writing
-from gossipd.model.advice import advise, command
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import Trouble, TroubleCause
 from tests.support.virtual import in_virtual_time
 from tests.unit.core.diagnosis.rig import Rig
 from tests.unit.core.diagnosis.test_diagnosis import report_for

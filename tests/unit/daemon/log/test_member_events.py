@@ -15,8 +15,8 @@ from gossipd.daemon.log.member_events import (
     log_member_event,
     log_troubles,
 )
-from gossipd.model.advice import advise
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health.advice import advise
+from gossipd.model.health.troubles import Trouble, TroubleCause
 from tests.support.members import build_member
 
 

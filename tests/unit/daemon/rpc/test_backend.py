@@ -12,7 +12,7 @@ from gossipd.config.handlers import parse_handler_spec
 from gossipd.config.schema import Config
 from gossipd.core.serf.members.departures import Departures
 from gossipd.daemon.rpc.backend import LEFT_RECENTLY_S, Backend
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health.troubles import Trouble, TroubleCause
 from tests.support.subsystems import FakeReadiness
 
 QUIET = {"a": "2", "b": "3", "c": "1", "flaps": "4"}

@@ -11,8 +11,8 @@ from gossipd.core.commands import ForgetOutcome, QueryAnswer, QueryOutcome, Scri
 from gossipd.core.serf.coordinates import Coordinate
 from gossipd.daemon.rpc.records import response_body, struct
 from gossipd.daemon.settings.reload import Changes
-from gossipd.model.advice import advise, command
-from gossipd.model.troubles import Trouble
+from gossipd.model.health.advice import advise, command
+from gossipd.model.health.troubles import Trouble
 
 
 @pytest.mark.parametrize(

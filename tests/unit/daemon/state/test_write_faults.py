@@ -7,7 +7,7 @@ import errno
 import pytest
 
 from gossipd.daemon.state.write_faults import write_fault
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossipd.core.serf.tags import decode_tags
-from gossipd.model.panic_threshold import TOGETHER_S
+from gossipd.model.rendering.panic_threshold import TOGETHER_S
 from gossipd.model.services.catalog import Catalog
 from gossipd.model.services.tags import announcements
 from tests.support.members import build_member

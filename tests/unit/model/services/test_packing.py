@@ -19,9 +19,9 @@ from gossipd.core.serf.tags import (
 )
 from gossipd.daemon.handlers.service.server import CHECKS_MAX
 from gossipd.errors import CommandError
+from gossipd.model.members.tag_size import TAGS_BYTES_MAX, encoded_size
 from gossipd.model.services.packing import PACKED_TAG, restored
 from gossipd.model.services.tags import announced_instances, published_tags, value_for, with_reason
-from gossipd.model.tag_size import TAGS_BYTES_MAX, encoded_size
 from tests.support.service_tags import draw_drains, draw_instances, draw_services
 
 SEEDS = range(1, 61)

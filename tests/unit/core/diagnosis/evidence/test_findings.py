@@ -7,8 +7,8 @@ import pytest
 from gossipd.core.diagnosis.evidence.findings import Findings
 from gossipd.core.diagnosis.paths.messages import Hint, PathReport
 from gossipd.core.diagnosis.paths.path import Trial
-from gossipd.model import failure_reasons
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
+from gossipd.model.members import failure_reasons
 from tests.unit.core.diagnosis.rig import ELSEWHERE, OWN, START, Rig
 
 ANN = ("10.0.0.1", 7946)

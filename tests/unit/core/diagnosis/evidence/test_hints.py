@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossipd.core.diagnosis.paths.messages import Hint, decode_hints, encode_hints
-from gossipd.model.troubles import Trouble, TroubleCause
+from gossipd.model.health.troubles import Trouble, TroubleCause
 from tests.unit.core.diagnosis.rig import Rig
 
 DISK, HANDLER = TroubleCause.DISK, TroubleCause.HANDLER

@@ -11,7 +11,7 @@ from gossipd.core.diagnosis.paths.messages import Hint, PathReport
 from gossipd.core.diagnosis.paths.rounds import UNASKED_PINGS_MAX
 from gossipd.core.swim.probe_history import ProbeResult
 from gossipd.core.wire.messages import Suspect
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 from tests.unit.core.diagnosis.rig import OWN, REFUSED, START, TIMEOUT, Rig
 
 WATCHED = ["a", "e", "g"]  # These follow this node on the ring.

@@ -12,7 +12,7 @@ from gossipd.core.diagnosis.paths.tester import until_first_failure
 from gossipd.core.failures import FailureKind
 from gossipd.core.wire.codec import decode
 from gossipd.core.wire.messages import Ack, Err, Ping, Suspect
-from gossipd.model.troubles import Reason, TroubleCause
+from gossipd.model.health.troubles import Reason, TroubleCause
 from tests.unit.core.diagnosis.rig import ELSEWHERE, OWN_TEXT, REFUSED, START, Rig, failed
 
 

@@ -26,8 +26,8 @@ from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.probe_history import STALL_WINDOW_S, ProbeHistory, ProbeResult
 from gossipd.core.swim.table import DEAD, Member
 from gossipd.core.wire.messages import Dead
-from gossipd.model.incidents import GAP_MAX_S, LENGTH_MAX_S
-from gossipd.model.troubles import Reason, Trouble, TroubleCause
+from gossipd.model.health.incidents import GAP_MAX_S, LENGTH_MAX_S
+from gossipd.model.health.troubles import Reason, Trouble, TroubleCause
 from tests.support.swim import Bench
 
 NOW = 1000.0

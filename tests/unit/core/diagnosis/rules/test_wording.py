@@ -9,8 +9,8 @@ import pytest
 
 from gossipd.core.diagnosis.paths import path
 from gossipd.core.diagnosis.rules import wording
-from gossipd.model.advice import AdvicePart, advise, command
-from gossipd.model.troubles import Reason, TroubleCause
+from gossipd.model.health.advice import AdvicePart, advise, command
+from gossipd.model.health.troubles import Reason, TroubleCause
 
 
 def templates_in(value):

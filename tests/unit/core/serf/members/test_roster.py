@@ -33,7 +33,7 @@ from gossipd.core.swim.table import Member, MemberState
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.daemon.rpc.records import member_record
 from gossipd.errors import ConfigError, WireError
-from gossipd.model.stops import Stop
+from gossipd.model.members.stops import Stop
 from tests.support.serf import SOURCE, SerfBench, Unexpected, broken
 from tests.support.slow import slow
 

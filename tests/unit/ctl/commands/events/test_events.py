@@ -21,7 +21,7 @@ from gossipd.ctl.commands.events import command as events
 from gossipd.ctl.since import with_date
 from gossipd.ctl.text.output import RED, colored
 from gossipd.daemon.log.member_events import SUMMARY_FIELDS_MAX
-from gossipd.model.incidents import GAP_MAX_S
+from gossipd.model.health.incidents import GAP_MAX_S
 from tests.support.processes import WAIT_S
 from tests.support.screens import assert_screen
 from tests.unit.ctl.fleet import DOMAIN, SILENT

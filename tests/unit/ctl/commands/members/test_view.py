@@ -8,7 +8,7 @@ import pytest
 
 from gossipd.client.blocking import Client, Member
 from gossipd.ctl.text.output import GREEN, colored
-from gossipd.model.incidents import GAP_MAX_S, NOTABLE_MEMBERS_MIN
+from gossipd.model.health.incidents import GAP_MAX_S, NOTABLE_MEMBERS_MIN
 from tests.support.screens import assert_screen
 from tests.unit.ctl.fleet import DOMAIN, a_fleet
 from tests.unit.daemon.rpc.fakes import a_member

@@ -10,7 +10,7 @@ from gossipd.client.blocking import Answer
 from gossipd.client.operations import outputs
 from gossipd.client.operations.arrivals import Arrival, Omission
 from gossipd.ctl.commands.query import views
-from gossipd.ctl.commands.query.text_view import TextView
+from gossipd.ctl.commands.query.output.text_view import TextView
 from tests.support.jsondocs import schema_problems
 from tests.support.screens import assert_screen
 from tests.unit.ctl.cluster import long_text

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from gossipd.ctl.commands.query.member_lines import MemberLines
-from gossipd.ctl.commands.query.summary_text import format_briefly, format_with_ranges
+from gossipd.ctl.commands.query.output.member_lines import MemberLines
+from gossipd.ctl.commands.query.output.summary_text import format_briefly, format_with_ranges
 from gossipd.ctl.text.output import BOLD, RED, colored
 from gossipd.model.ranges import expand
 from tests.support.screens import assert_screen
@@ -226,7 +226,7 @@ def test_a_name_of_a_third_of_the_line_does_not_stick_out():
 
 
 def test_a_failed_name_is_red_and_a_name_above_its_output_is_bold(monkeypatch):
-    monkeypatch.setattr("gossipd.ctl.commands.query.member_lines.colors_wanted", lambda: True)
+    monkeypatch.setattr("gossipd.ctl.commands.query.output.member_lines.colors_wanted", lambda: True)
     lines = MemberLines(["a"], ["a"], 20)
     cases = [("x", True), ("x\ny", False), ("x", False)]
     starts = [next(lines.format("a", [], output, has_failed)) for output, has_failed in cases]
@@ -285,7 +285,7 @@ def test_on_a_terminal_the_command_that_resumes_has_ranges_for_a_wide_list(termi
 
 
 def test_the_heading_of_a_failure_is_red_and_any_other_is_bold(ctl, cluster, monkeypatch):
-    monkeypatch.setattr("gossipd.ctl.commands.query.fold_view.colors_wanted", lambda: True)
+    monkeypatch.setattr("gossipd.ctl.commands.query.output.fold_view.colors_wanted", lambda: True)
     cluster.add("a", b"")
     cluster.add("b", b"", Status=1)
     headings = ctl("query", "x", "-o", "fold")[1].splitlines()[:2]

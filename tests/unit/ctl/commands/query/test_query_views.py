@@ -14,8 +14,9 @@ import pytest
 
 from gossipd.base.text import to_bytes, to_text
 from gossipd.client.operations.outputs import HELD_BYTES_MAX
-from gossipd.ctl.commands.query import directory_view, json_views, views
-from gossipd.ctl.commands.query.directory_view import file_name
+from gossipd.ctl.commands.query import views
+from gossipd.ctl.commands.query.output import directory_view, json_views
+from gossipd.ctl.commands.query.output.directory_view import file_name
 from gossipd.ctl.text import progress
 from gossipd.ctl.text.output import json_line, json_text
 from gossipd.ctl.text.payload import payload_json, payload_lines

@@ -12,7 +12,7 @@ from gossipd.daemon.handlers.dispatch import file_watcher
 from gossipd.daemon.handlers.dispatch.file_watcher import GRACE_S
 from gossipd.daemon.state.files import SMALL_FILE_BYTES_MAX
 from gossipd.daemon.state.write_faults import VERIFY_S
-from gossipd.model.generated_files import parts_in_output
+from gossipd.model.rendering.generated_files import parts_in_output
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.ctl.commands.render.test_block import BEGIN, BLOCK, END
 from tests.unit.ctl.commands.render.test_render import LINES, NAMES

@@ -17,7 +17,7 @@ import pytest
 
 from gossipd.client.blocking import Client
 from gossipd.ctl.commands.render.selection import keep_listed, members_in_text
-from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
+from gossipd.model.rendering.panic_threshold import KEEPS_FAILED_MEMBERS
 from gossipd.render.managed_file import ManagedFile, Rejected
 from tests.support.disks import small_disk
 from tests.support.processes import GOSSIPCTL, ROOT

@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
+from gossipd.model.rendering.panic_threshold import KEEPS_FAILED_MEMBERS
 from tests.support.members import build_member
 from tests.support.paths import ROOT
 from tests.support.screens import assert_screen

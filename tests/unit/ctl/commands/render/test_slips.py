@@ -7,7 +7,7 @@ import pytest
 from gossipd.ctl.commands.members.command import member_json
 from gossipd.ctl.commands.render import selection
 from gossipd.ctl.commands.render.safeguard import TAG_LENGTH_MIN
-from gossipd.model.left_out import TEXT_LENGTH_MAX, read_left_out
+from gossipd.model.rendering.left_out import TEXT_LENGTH_MAX, read_left_out
 from tests.unit.daemon.rpc.fakes import a_member
 
 WEB = {"role": "web", "shard": "1", "city": "New York", "service:web": "80"}

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from gossipd.ctl.commands.status.nagios import Level, Thresholds, describe, level_of, performance_data, write_line
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 from tests.unit.client.troubles import NOW, a_report, from_earlier_daemon, outages, trouble_record
 
 OK, WARNING, CRITICAL, UNKNOWN = Level

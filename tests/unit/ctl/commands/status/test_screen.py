@@ -9,7 +9,7 @@ import pytest
 from gossipd.base.text import display_width
 from gossipd.ctl.commands.status.screen import Room, headline, status_text
 from gossipd.ctl.text.wrapping import rows_needed
-from gossipd.model.advice import advise, command
+from gossipd.model.health.advice import advise, command
 from gossipd.model.ranges import expand
 from tests.support.screens import assert_screen
 from tests.unit.client.troubles import (

@@ -11,7 +11,7 @@ from socket import socket
 import pytest
 
 from gossipd.client.blocking import Client, Unreachable
-from gossipd.model.advice import advise, command
+from gossipd.model.health.advice import advise, command
 from tests.unit.client.troubles import NOW, outages, trouble_record
 from tests.unit.daemon.rpc.fakes import a_member
 

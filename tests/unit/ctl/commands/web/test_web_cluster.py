@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossipd.ctl.commands.web.cluster import Cluster
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 from tests.support.web_readings import NOW, member, reading, trouble
 
 

@@ -22,7 +22,7 @@ from gossipd.daemon.readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.daemon.state.crashes import CRASH_LOOP
-from gossipd.model.troubles import TroubleCause
+from gossipd.model.health.troubles import TroubleCause
 from tests.support.jsondocs import schema_problems
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import call_without_thread, in_virtual_time

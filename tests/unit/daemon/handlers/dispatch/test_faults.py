@@ -24,8 +24,8 @@ from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import protocol
 from gossipd.daemon.handlers.signatures.claim import CannotVerify
 from gossipd.daemon.health.faults import QUIET_MIN_S
-from gossipd.model.left_out import left_out_line
-from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
+from gossipd.model.rendering.left_out import left_out_line
+from gossipd.model.rendering.panic_threshold import KEEPS_FAILED_MEMBERS
 from tests.support.members import build_member
 from tests.support.subsystems import FakeReadiness
 from tests.support.virtual import in_virtual_time

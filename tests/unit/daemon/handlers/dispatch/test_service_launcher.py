@@ -25,7 +25,7 @@ from gossipd.daemon.handlers.launch.process import ProcessResult, not_run
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import protocol
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim
-from gossipd.model.advice import advice_text
+from gossipd.model.health.advice import advice_text
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.handlers.support import table
 

@@ -22,7 +22,7 @@ from gossipd.daemon.handlers.dispatch.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
 from gossipd.daemon.handlers.dispatch.reconciler import ONCE_WAIT_MAX_S, SETTLE_S
 from gossipd.daemon.readiness import ViewReadiness
-from gossipd.model.panic_threshold import KEEPS_FAILED_MEMBERS
+from gossipd.model.rendering.panic_threshold import KEEPS_FAILED_MEMBERS
 from tests.support.fakenode import saved
 from tests.support.members import build_member
 from tests.support.memory import MemoryNetwork

@@ -14,7 +14,7 @@ from gossipd.daemon.handlers.launch import cancel as cancel_module
 from gossipd.daemon.handlers.launch import termination
 from gossipd.daemon.handlers.launch.process import ScriptProcess
 from gossipd.daemon.handlers.launch.running_commands import RunningCommands
-from gossipd.model.command_list import RunningCommand
+from gossipd.model.commands.command_list import RunningCommand
 from tests.support.processes import WAIT_S
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.handlers.launch.test_process import ENVIRONMENT, run, run_until_timeout, with_movable_clock

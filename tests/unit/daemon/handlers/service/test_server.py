@@ -54,7 +54,7 @@ from gossipd.daemon.handlers.service.protocol import (
 from gossipd.daemon.handlers.service.server import HandlerService
 from gossipd.daemon.handlers.signatures.claim import Claim, Refused
 from gossipd.errors import ConfigError
-from gossipd.model.advice import advice_text
+from gossipd.model.health.advice import advice_text
 from tests.support.paths import ROOT
 from tests.support.require import need
 from tests.support.virtual import in_real_time, in_virtual_time, until

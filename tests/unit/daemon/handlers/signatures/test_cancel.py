@@ -18,9 +18,9 @@ from gossipd.daemon.handlers.launch.running_commands import RunningCommands
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import server
 from gossipd.daemon.handlers.service.protocol import decode_output, encode_reply
-from gossipd.model.command_list import LIST_PAYLOAD, LISTED_CHARACTERS_MAX, RunningCommand, decode_list
-from gossipd.model.exec_payload import cancel_payload, compose_payload
-from gossipd.model.live_output import PieceRequest
+from gossipd.model.commands.command_list import LIST_PAYLOAD, LISTED_CHARACTERS_MAX, RunningCommand, decode_list
+from gossipd.model.commands.exec_payload import cancel_payload, compose_payload
+from gossipd.model.commands.live_output import PieceRequest
 from tests.support.processes import WAIT_S
 from tests.support.virtual import in_real_time
 from tests.unit.daemon.handlers.signing import a_key, handler_table

@@ -12,9 +12,9 @@ import pytest
 from gossipd.check.signers import SignersCheck
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.signatures.revocations import LIST_BYTES_MAX
-from gossipd.model.ssh_keys import parse_certificate
-from gossipd.model.ssh_signatures import parse_ssh_signature
-from gossipd.model.statement import join_signature, split_signature
+from gossipd.model.signatures.ssh_keys import parse_certificate
+from gossipd.model.signatures.ssh_signatures import parse_ssh_signature
+from gossipd.model.signatures.statement import join_signature, split_signature
 from tests.support.virtual import in_real_time
 from tests.unit.daemon.handlers.signing import Key, a_key, handler_table, ssh_keygen
 

@@ -6,7 +6,7 @@ import pytest
 
 from gossipd.daemon.handlers.signatures.claim import Claim, Refused
 from gossipd.daemon.handlers.signatures.conditions import verify_statement
-from gossipd.model.statement import Statement, encode_statement, input_digest
+from gossipd.model.signatures.statement import Statement, encode_statement, input_digest
 
 SIGNED = 1_800_000_000
 STATEMENT = Statement("exec", input_digest(b"id\n"), "prod", {}, ["bea", "ann", "cal"], SIGNED, SIGNED + 60, "nonce")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.model.command_list import LIST_PAYLOAD, decode_list
+from gossipd.model.commands.command_list import LIST_PAYLOAD, decode_list
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.handlers.signatures.test_cancel import CANCEL, ID, start
 from tests.unit.daemon.handlers.signing import EVAL, a_key, handler_table

@@ -27,7 +27,7 @@ from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.signatures import verifier
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused
 from gossipd.daemon.handlers.signatures.verifier import ARMORED_BYTES_MAX, Verifier
-from gossipd.model.exec_payload import LOGGED_COMMAND_BYTES_MAX
+from gossipd.model.commands.exec_payload import LOGGED_COMMAND_BYTES_MAX
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.handlers.signing import EVAL, a_key, handler_table, ssh_keygen, statement
 from tests.unit.daemon.handlers.support import emit, query, until_exists

@@ -16,7 +16,7 @@ from gossipd.config.loader import load
 from gossipd.daemon.handlers.signatures.signers_file import COMMENT_CHARACTERS_MAX, read_signers
 from gossipd.daemon.settings.warnings import unsigned_warnings
 from gossipd.errors import ConfigError
-from gossipd.model.ssh_keys import split_field
+from gossipd.model.signatures.ssh_keys import split_field
 from tests.unit.daemon.handlers.signing import a_key, handler_table, ssh_keygen
 
 

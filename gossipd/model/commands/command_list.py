@@ -1,0 +1,47 @@
+"""The signed request for the commands that run on a member, and its response."""
+
+from __future__ import annotations
+
+import json
+from typing import NamedTuple
+
+from gossipd.model.commands.handlers import is_run_id
+
+CANNOT_LIST = b"it runs an earlier gossipd, or its handler has no signers"
+LIST_PAYLOAD = b"# gossipctl running\necho '%b'\n" % CANNOT_LIST
+"""A member that does not recognize this payload of the query exec runs it as a script."""
+LISTED_CHARACTERS_MAX = 200  # of a command
+
+_HEADING = b"running commands:"  # Without this, a script that prints nothing would look like an idle member.
+_TIME_MAX = 1 << 36
+
+
+class RunningCommand(NamedTuple):
+    run_id: str
+    signer: str
+    started: int  # in seconds since 1970, by the member's clock
+    command: str  # its beginning, without its input
+
+
+def encode_list(commands: list[RunningCommand]) -> bytes:
+    rows = [[each.run_id, each.signer, each.started, each.command] for each in commands]
+    return b"%b%b\n" % (_HEADING, json.dumps(rows).encode())
+
+
+def decode_list(response: bytes) -> list[RunningCommand] | None:
+    """Return the commands in a response, or None if it is not a whole list. Further fields are ignored."""
+    if not response.startswith(_HEADING):
+        return None
+    commands = []
+    try:
+        for row in json.loads(response.removeprefix(_HEADING)):
+            match row:
+                case [str(run_id), str(signer), int(started), str(command), *_] if (
+                    is_run_id(run_id) and 0 <= started < _TIME_MAX
+                ):
+                    commands.append(RunningCommand(run_id, signer, started, command[:LISTED_CHARACTERS_MAX]))
+                case _:
+                    return None
+    except (ValueError, TypeError, RecursionError):
+        return None
+    return commands
