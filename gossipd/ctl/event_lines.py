@@ -1,7 +1,7 @@
 """Lays out member events for a terminal, so that the failure of a rack takes a few lines instead of several screens.
 
-Events of one kind that follow each other closely form an incident (model/health/incidents.py). Its members are written as
-ranges, under one heading for each reason. A few events whose lines fit the terminal look as they do in a pipe.
+Events of one kind that follow each other closely form an incident (model/health/incidents.py). Its members are written
+as ranges, under one heading for each reason. A few events whose lines fit the terminal look as they do in a pipe.
 """
 
 from __future__ import annotations

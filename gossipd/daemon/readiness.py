@@ -83,7 +83,7 @@ class ViewReadiness:
         node = self._engine.node
         members = [copy(member) for member in node.doubtful_failures(self._engine.clock())]
         if self.awaits_members():
-            members += [entry.to_member() for entry in node.serf.missed_departures.absent()]
+            members += [entry.to_member() for entry in node.host.missed_departures.absent()]
         if not members:
             return {}
         members = without_left_or_displaced(members, node.members())

@@ -226,6 +226,16 @@ def test_importing_a_package_imports_nothing_else():
             assert list(imports(path)) == [], f"{path} must import nothing"
 
 
+def test_the_daemon_reaches_the_serf_layer_only_through_the_host_interface():
+    assert not [
+        f"{path}:{node.lineno}"
+        for name, path in MODULES.items()
+        if within(name, ("daemon",)) and name != "gossipd.daemon.gossip.protocol_loops"  # That drives its timers.
+        for node in nodes(path)
+        if isinstance(node, ast.Attribute) and node.attr == "serf" and ast.unparse(node).endswith("node.serf")
+    ]
+
+
 def test_only_one_module_starts_tasks():
     """That module keeps a task's exception from ending the daemon."""
     starters = {

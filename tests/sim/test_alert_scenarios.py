@@ -11,7 +11,7 @@ import pytest
 
 from gossipd.core.alerting import alerter, endings, outbox, survey
 from gossipd.core.alerting.endings import GONE_S
-from gossipd.core.alerting.incidents import Outcome
+from gossipd.core.alerting.incidents import Resolution
 from gossipd.core.alerting.keepers import Keepers
 from gossipd.core.alerting.outbox import LAST_RESORT_RETRY_S
 from gossipd.core.alerting.view import STARTUP_S
@@ -252,7 +252,11 @@ def test_random_histories_keep_the_promises():
 @pytest.mark.parametrize(
     ("promise", "history", "patch"),
     [
-        ("6 true", "service a; wait 60; cut a; wait 90", (endings, "ENDINGS", [(lambda *_: True, Outcome.RECOVERED)])),
+        (
+            "6 true",
+            "service a; wait 60; cut a; wait 90",
+            (endings, "ENDINGS", [(lambda *_: True, Resolution.RECOVERED)]),
+        ),
         ("7 delivered", "mail *; cut c; wait 90", (outbox, "is_held", lambda *_: True)),
         ("8 in time", "cut b c; wait 90", (survey.Survey, "_with_lost_members", lambda _, troubles: troubles)),
         ("9 recurring", "wait 60; flap a 6 50 130", (episodes, "MEMORY_S", 120.0)),

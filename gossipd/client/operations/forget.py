@@ -60,7 +60,7 @@ class Selection:
 
 
 @dataclass(slots=True)
-class Outcome:
+class ForgetResult:
     """The fate of the selected members, and the nodes that were asked. Each name is in at most one set of its kind."""
 
     remaining: set[str] = field(default_factory=set)  # members whose request was rejected, or has not been sent
@@ -178,14 +178,16 @@ def _maybe_running(view: View, ages_s: dict[str, float]) -> set[str]:
 
 
 def forget_members(
-    connect: Callable[[], Client], selection: Selection, on_progress: Callable[[Outcome], None] = lambda outcome: None
-) -> Outcome:
+    connect: Callable[[], Client],
+    selection: Selection,
+    on_progress: Callable[[ForgetResult], None] = lambda outcome: None,
+) -> ForgetResult:
     """Remove the selected members from the lists of all nodes, in batches. Raises ClientError.
 
     `on_progress` receives the outcome so far after each batch, even one that ends with an exception. Its last call
     therefore tells the fate of each member after an error or an interrupt.
     """
-    outcome = Outcome(remaining=set(selection.names))
+    outcome = ForgetResult(remaining=set(selection.names))
     forget_batch = _forget_together if selection.forgets_many else _forget_singly
     names_max = FORGET_NAMES_MAX if selection.forgets_many else SINGLE_REQUESTS_AT_ONCE
     for batch in _split_into_batches(selection.names, names_max):
@@ -209,7 +211,7 @@ def _split_into_batches(names: list[str], names_max: int) -> list[list[str]]:
     return batches
 
 
-def _forget_together(connect: Callable[[], Client], names: list[str], outcome: Outcome) -> None:
+def _forget_together(connect: Callable[[], Client], names: list[str], outcome: ForgetResult) -> None:
     """Forget the members with one request."""
     with connect() as client:
         outcome.move(names, outcome.uncertain)
@@ -224,7 +226,7 @@ def _forget_together(connect: Callable[[], Client], names: list[str], outcome: O
     outcome.add_nodes(reply)
 
 
-def _forget_singly(connect: Callable[[], Client], names: list[str], outcome: Outcome) -> None:
+def _forget_singly(connect: Callable[[], Client], names: list[str], outcome: ForgetResult) -> None:
     """Forget the members through an earlier daemon.
 
     All requests are sent before the first reply is read, because a silent node delays each of them by several seconds.

@@ -32,7 +32,7 @@ Connect = Callable[[float], Client]
 """Returns a new client whose requests have the given timeout in seconds."""
 
 
-class Report(NamedTuple):
+class HealthReport(NamedTuple):
     """The daemon's view of the cluster, and what follows from it."""
 
     health: Health
@@ -75,7 +75,7 @@ class Report(NamedTuple):
         """True if the node takes no part in the cluster: no member reaches it, or none lists it."""
         return any(traits_of(one.cause).cuts_off and not one.members for one in self.health.troubles)
 
-    def without_secondhand(self) -> Report:
+    def without_secondhand(self) -> HealthReport:
         """Return the report without the troubles that concern only members which the daemon has never seen alive."""
         names = set(self.health.secondhand)
         health = copy(self.health)
@@ -86,7 +86,7 @@ class Report(NamedTuple):
 class HealthUnknown(GossipdError):
     """The last attempt failed with `error`. `last_report` is the latest report before that, if there was one."""
 
-    def __init__(self, error: ClientError, last_report: Report | None) -> None:
+    def __init__(self, error: ClientError, last_report: HealthReport | None) -> None:
         super().__init__(str(error))
         self.error = error
         self.last_report = last_report
@@ -109,9 +109,9 @@ def wait_for_health(
     wait_s: float | None = None,
     members_min: int = 0,
     test_extra_s: float = 0.0,
-    is_acceptable: Callable[[Report], bool] = lambda report: not report.has_trouble,
-    on_progress: Callable[[Report | None], None] = lambda report: None,
-) -> Report:
+    is_acceptable: Callable[[HealthReport], bool] = lambda report: not report.has_trouble,
+    on_progress: Callable[[HealthReport | None], None] = lambda report: None,
+) -> HealthReport:
     """Return the first tested report that `is_acceptable`, or the last report if `wait_s` passes without one.
 
     If `wait_s` is None, only a node that is starting is awaited, and only briefly. `timeout_s` limits each request, and
@@ -139,7 +139,7 @@ def wait_for_health(
         sleep(max(min(POLL_INTERVAL_S, last_attempt_at - monotonic()), 0.0))
 
 
-def with_members(report: Report, connect: Connect, timeout_s: float) -> Report:
+def with_members(report: HealthReport, connect: Connect, timeout_s: float) -> HealthReport:
     """Return `report` with the member list, if its troubles concern several members that could share a tag.
 
     The list is large, so the attempts do without it. The report is still useful if it cannot be fetched.
@@ -159,12 +159,12 @@ class _Attempts:
     deadline: float
     members_min: int
     test_extra_s: float
-    is_acceptable: Callable[[Report], bool]
-    on_report: Callable[[Report], None]
+    is_acceptable: Callable[[HealthReport], bool]
+    on_report: Callable[[HealthReport], None]
     next_test_at: float = -inf
-    last_report: Report | None = None
+    last_report: HealthReport | None = None
 
-    def make(self) -> Report:
+    def make(self) -> HealthReport:
         """Connect to the daemon and return its report. Raises ClientError."""
         with self.connect(self._request_timeout_s()) as client:
             health = client.health()
@@ -179,14 +179,14 @@ class _Attempts:
             self.next_test_at = monotonic() + RETEST_INTERVAL_S
             return self._report(client, health, is_tested=True)
 
-    def _report(self, client: Client, health: Health, is_tested: bool) -> Report:
+    def _report(self, client: Client, health: Health, is_tested: bool) -> HealthReport:
         """Return the report for `health`, and pass it on as progress."""
         members_needed = 0
         if self.members_min:
             client.timeout_s = self._request_timeout_s()
             # `Health.members` would include the members that have failed or are leaving.
             members_needed = max(self.members_min - len(client.members(status="alive")), 0)
-        self.last_report = Report(health, members_needed, is_tested)
+        self.last_report = HealthReport(health, members_needed, is_tested)
         self.on_report(self.last_report)
         return self.last_report
 

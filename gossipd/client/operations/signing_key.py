@@ -1,6 +1,7 @@
 """Selects the SSH key with which a query is signed, and finds its certificates in the agent and in files.
 
-Earlier members look only at the selected identity. The others also try the alternatives (model/signatures/ssh_signatures.py).
+Earlier members look only at the selected identity. The others also try the alternatives
+(model/signatures/ssh_signatures.py).
 """
 
 from __future__ import annotations

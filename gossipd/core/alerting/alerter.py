@@ -26,7 +26,7 @@ from gossipd.core.alerting.ledger import Ledger
 from gossipd.core.alerting.messages import State
 from gossipd.core.alerting.outbox import Outbox
 from gossipd.core.alerting.picture import observe
-from gossipd.core.alerting.reports import Report
+from gossipd.core.alerting.reports import AlertReport
 from gossipd.core.alerting.sightings import GATHER_S
 from gossipd.core.alerting.survey import Survey
 from gossipd.core.alerting.topics import CONTACT
@@ -90,7 +90,7 @@ class Alerter:
 
     def advance(
         self, troubles: Sequence[Trouble], wall_time: float, now: float, out: list[Effect]
-    ) -> CheckPaths | Report | None:
+    ) -> CheckPaths | AlertReport | None:
         """Observe the troubles. A command must be followed by `on_tested`, and a report by `on_result`."""
         self._polled_at = now
         self.next_poll = now + POLL_S
@@ -116,7 +116,7 @@ class Alerter:
     def on_tested(self) -> None:
         self._is_driver_busy = False
 
-    def on_result(self, report: Report, has_succeeded: bool, wall_time: float, now: float) -> None:
+    def on_result(self, report: AlertReport, has_succeeded: bool, wall_time: float, now: float) -> None:
         self._is_driver_busy = False
         self._keepers.is_failing = not has_succeeded and report.message.state is State.OVER
         if has_succeeded:
@@ -152,7 +152,7 @@ class Alerter:
         self._phase = phase
         self._keepers.is_busy = phase is not Phase.IDLE
 
-    def _next_phase(self, now: float, out: list[Effect]) -> CheckPaths | Report | None:
+    def _next_phase(self, now: float, out: list[Effect]) -> CheckPaths | AlertReport | None:
         match self._phase:
             case Phase.IDLE if self._is_own_turn(now):
                 self._enter(Phase.ASKING)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from gossipd.core.alerting.incidents import Outcome
+from gossipd.core.alerting.incidents import Resolution
 from gossipd.core.alerting.messages import Message, State
 from gossipd.core.alerting.sightings import GATHER_S, Sighting, are_returning
 from gossipd.core.alerting.survey import SETTLE_S, Survey
@@ -85,7 +85,7 @@ def recovering(survey: Survey, message: Message) -> bool:
     rest = survey.sightings.of(fact.topic for fact in message.incident.lasting)
     if all(seen.episodes.is_over(survey.now + GATHER_S) for seen in rest):
         return True
-    recovered = [fact for fact in message.ended if fact.outcome is Outcome.RECOVERED or not fact.topic.member]
+    recovered = [fact for fact in message.ended if fact.outcome is Resolution.RECOVERED or not fact.topic.member]
     if any(not fact.topic.member and _age_s(survey, fact.ended) >= GATHER_S for fact in recovered):
         return False
     wait_s = GATHER_S * max(1, min(len(message.incident.members), RECOVERING_MEMBERS_MAX))

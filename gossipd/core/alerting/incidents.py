@@ -48,7 +48,7 @@ class Reported(NamedTuple):
         )
 
 
-class Outcome(IntEnum):
+class Resolution(IntEnum):
     """How a topic has ended. The numbers are part of the protocol."""
 
     NONE = 0
@@ -64,7 +64,7 @@ class Fact(NamedTuple):
     group: Reported  # The words for it when it became due.
     witness: str  # Members may see different troubles, so this one finds the end, as long as it can.
     ended: int = 0
-    outcome: Outcome = Outcome.NONE
+    outcome: Resolution = Resolution.NONE
     is_cleared: bool = False  # An update has told its end.
 
     @property

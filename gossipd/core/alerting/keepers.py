@@ -27,7 +27,7 @@ class Keepers:
         self.is_busy = False  # Other candidates do not run the handler while this is True.
         self.is_failing = False  # While this is True, others look for the ends of what this member has reported.
         self.unable: set[str] = set()  # These keepers are failing, or have the tag for another handler.
-        self.on_merge: Callable[[], None] = lambda: None  # Its changes to the ledger are part of the response.
+        self.merge_listeners: list[Callable[[], None]] = []  # Their changes to the ledger are part of the response.
         self._node = node
         self._key = key
         self._once = once
@@ -97,7 +97,8 @@ class Keepers:
 
     def _merge(self, shared: SharedLedger) -> None:
         self._ledger.merge(shared.ledger)
-        self.on_merge()
+        for listener in self.merge_listeners:
+            listener()
 
     def _shared(self) -> SharedLedger:
         return SharedLedger(self._key, self._ledger.encode(), self.is_busy)

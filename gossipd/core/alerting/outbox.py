@@ -18,7 +18,7 @@ from gossipd.core.alerting.incidents import Fact, Incident
 from gossipd.core.alerting.keepers import KEEPERS, Keepers
 from gossipd.core.alerting.ledger import Ledger, merged_facts
 from gossipd.core.alerting.messages import Message, State
-from gossipd.core.alerting.reports import Report, report_of
+from gossipd.core.alerting.reports import AlertReport, report_of
 from gossipd.core.alerting.sightings import Sighting, due_news
 from gossipd.core.alerting.survey import Survey
 from gossipd.core.alerting.topics import IMPAIRED, LOST, OUTAGE, Topic, means_loss
@@ -61,7 +61,7 @@ class Outbox:
         self._revised: list[Incident] = []  # What this node has to change in the ledger.
         self._messages: list[Message] = []
         self._tried_at: dict[str, float] = {}  # By ID. A message that is always rejected must not block the others.
-        keepers.on_merge = self._withdraw_drafts
+        keepers.merge_listeners.append(self._withdraw_drafts)
 
     def review(self) -> None:
         survey = self._survey
@@ -245,14 +245,14 @@ class Outbox:
 
     # Runs
 
-    def next_report(self) -> Report | None:
+    def next_report(self) -> AlertReport | None:
         """Return the most urgent report."""
         if not self._messages:
             return None
         self._tried_at[self._messages[0].incident.id] = self._survey.now
         return report_of(self._survey, self._messages[0])
 
-    def mark_sent(self, report: Report, wall_time: float) -> None:
+    def mark_sent(self, report: AlertReport, wall_time: float) -> None:
         """Record the picture that has been told."""
         message = report.message
         incident = replace(report.incident, reported_at=int(wall_time))

@@ -1,6 +1,7 @@
 """`gossipctl cancel`: ends a command that `gossipctl exec` has started.
 
-The cancel is a signed query (model/commands/exec_payload.py). daemon/handlers/launch/ ends the processes on each member.
+The cancel is a signed query (model/commands/exec_payload.py). daemon/handlers/launch/ ends the processes on each
+member.
 """
 
 from __future__ import annotations

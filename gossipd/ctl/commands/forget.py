@@ -10,8 +10,8 @@ from gossipd.base.text import format_duration, pluralize, printable
 from gossipd.client.blocking import ClientError
 from gossipd.client.operations.forget import (
     FailureTimesUnavailable,
+    ForgetResult,
     MembersAlive,
-    Outcome,
     Selection,
     UnknownMembers,
     View,
@@ -140,9 +140,9 @@ def _describe_unknown(unknown: list[str], names: list[str], known: set[str]) -> 
 
 def _forget_selection(selection: Selection, failed_for_s: float | None, arguments: Arguments) -> int:
     """Forget the members, report the fate of each even after an error, and return the exit status."""
-    outcome = Outcome()
+    outcome = ForgetResult()
 
-    def keep_outcome(latest: Outcome) -> None:
+    def keep_outcome(latest: ForgetResult) -> None:
         nonlocal outcome
         outcome = latest
 
@@ -171,7 +171,7 @@ def _forget_selection(selection: Selection, failed_for_s: float | None, argument
     return Exit.PARTIAL if is_unverified or is_any_kept else Exit.OK
 
 
-def _show_outcome(outcome: Outcome, failed_for_s: float | None, arguments: Arguments) -> None:
+def _show_outcome(outcome: ForgetResult, failed_for_s: float | None, arguments: Arguments) -> None:
     """Write a summary and below it the names as ranges, or the FORGOTTEN object of docs/json.md."""
     record = {
         "names": sorted(outcome.forgotten, key=name_order),
@@ -194,7 +194,7 @@ def _show_outcome(outcome: Outcome, failed_for_s: float | None, arguments: Argum
     sys.stdout.flush()  # so that the warnings follow it in a log that has both streams
 
 
-def _summary(outcome: Outcome, failed_for_s: float | None, arguments: Arguments) -> str:
+def _summary(outcome: ForgetResult, failed_for_s: float | None, arguments: Arguments) -> str:
     if not outcome.forgotten and not outcome.alive:
         assert failed_for_s is not None
         subject = "none of these members" if arguments.words else "no member"
@@ -209,7 +209,7 @@ def _summary(outcome: Outcome, failed_for_s: float | None, arguments: Arguments)
     return f"forgot {count}, confirmed by {len(outcome.confirmed)} of {pluralize(asked, 'live member')}:"
 
 
-def _warn_of_gaps(outcome: Outcome, selection: Selection) -> None:
+def _warn_of_gaps(outcome: ForgetResult, selection: Selection) -> None:
     """Report the members that may not be forgotten, and the nodes that did not confirm."""
     _warn_about(outcome.alive, "these members have returned or are alive at another node, and were kept")
     _warn_about(outcome.unconfirmed, UNCONFIRMED)

@@ -254,7 +254,7 @@ async def run_api(
     task_status: trio.TaskStatus[ApiServer] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run the API until it is cancelled. `nursery.start` returns the server."""
-    labels = LabelStore(engine.node.serf.blobs)
+    labels = LabelStore(engine.node.host.blobs)
     file = LabelsFile(engine, labels, snapshot_path) if snapshot_path else None
     view = ApiView(engine, catalog, zones, labels, settings.datacenter)
     server = ApiServer(engine, view, settings, file)

@@ -45,7 +45,7 @@ class ApiView:
         self._waiting: dict[trio.CancelScope, tuple[Selection, int, bool]] = {}
         self._counter = self.directory.counter  # That of the last complete update.
         self._bodies: dict[tuple[Selection, int], Body] = {}
-        engine.node.serf.roster.member_listeners.append(self._note_change)
+        engine.node.host.watch_members(self._note_change)
         catalog.get().listeners.append(self._note_change)
         labels.listeners.append(self._note_change)
 

@@ -75,7 +75,7 @@ class CurrentZones:
     def _is_rejoining(self) -> bool:
         """Count the members that peers have lost too, since their daemons may have crashed along with this one."""
         node = self._engine.node
-        return node.is_adding_members or self.get().is_uncertain or bool(node.serf.missed_departures.absent())
+        return node.is_adding_members or self.get().is_uncertain or bool(node.host.missed_departures.absent())
 
     async def _wait_for_address(self) -> bool:
         """Wait up to HOLD_S for the node's first address, and return True if it has one."""
@@ -102,7 +102,7 @@ class CurrentZones:
         """Update the catalog, which the zones follow, and decide whether they are uncertain."""
         node = self._engine.node
         self._catalog.get()
-        awaited = node.serf.missed_departures.awaited()
+        awaited = node.host.missed_departures.awaited()
         # Another reader may have updated the catalog from a list that was still incomplete.
         has_stale_doubt = self._zones.is_uncertain and self._catalog.version != node.members_version
         self.is_incomplete = has_stale_doubt or self._is_list_incomplete()

@@ -136,7 +136,7 @@ class Health:
 
     def _poll_broadcasts(self) -> None:
         """Report a fault if the core has dropped broadcasts since the last check."""
-        dropped = self._engine.node.serf.dropped_broadcasts
+        dropped = self._engine.node.host.dropped_broadcasts
         if dropped > self._dropped_broadcasts:
             self._dropped_broadcasts = dropped
             self._engine.faults.report(_BROADCASTS_DROPPED, _BROADCASTS_DROPPED, for_s=QUIET_MIN_S)

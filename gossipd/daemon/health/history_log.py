@@ -38,7 +38,7 @@ class HistoryLog:
         self._outages: dict[str, float] = {}  # When each was logged, by service.
         self._earlier_outages = _outages_in(restored) if restored else set()  # Their start is not known here.
         self._silences = self._active_silences()
-        engine.node.serf.shared_log.listeners.append(_log_entry)
+        engine.node.host.shared_log.listeners.append(_log_entry)
 
     async def run(self) -> None:
         while not self._engine.life.end_requested.is_set():

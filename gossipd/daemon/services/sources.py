@@ -74,7 +74,7 @@ class Sources:
         """Call `apply` whenever the lists or the node's own tags have changed, until cancelled."""
         hangs = _fault(f"reading {self.directory} does not finish", advise("check the disk or the file server"))
         while True:
-            is_slow = not self._scan.files or engine.node.serf.update_rate.is_busy(engine.clock())
+            is_slow = not self._scan.files or engine.node.host.has_many_updates(engine.clock())
             await trio.sleep(SLOW_POLL_S if is_slow else POLL_S)
             previous = self._scan
             listed = self._listed()
@@ -82,7 +82,7 @@ class Sources:
                 self._scan = await in_thread(scan, self.directory, previous.files, engine.clock())
             if self._scan != previous:
                 self._changed.set()
-            if self._listed() != listed or (self.names or listed) and engine.node.serf.local_node.tags != self._tags:
+            if self._listed() != listed or (self.names or listed) and engine.node.host.local_node.tags != self._tags:
                 apply()
 
     # Troubles

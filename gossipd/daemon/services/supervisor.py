@@ -52,12 +52,12 @@ class CheckSupervisor:
 
     def update(self) -> list[str]:
         """Announce the current services and `once` handlers, and check the former. Return why any are left out."""
-        serf = self._engine.node.serf
-        local_node = serf.local_node
+        host = self._engine.node.host
+        local_node = host.local_node
         config = self._sources.added_to(self._settings.config, local_node.tags, local_node.published_tags)
         managed = config.managed_tags()
         if with_states_from(managed, local_node.managed_tags) != local_node.managed_tags:
-            serf.blobs.pin(config.labels_blob())
+            host.blobs.pin(config.labels_blob())
             self._engine.run_in_core(partial(local_node.replace_managed_tags, managed))
         if self._checker:
             self._checker.replace(config.services)

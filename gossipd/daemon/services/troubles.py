@@ -40,7 +40,7 @@ class ServiceTroubles:
         self._outage_since: dict[str, float] = {}  # By service, for those of which no instance is up.
         self._recurrence = Recurrence(AFTER_S)
         engine.add_listener(self._note_event)
-        engine.node.serf.roster.member_listeners.append(self._note_change)
+        engine.node.host.watch_members(self._note_change)
 
     def troubles(self) -> list[Trouble]:
         """Return the current troubles."""
@@ -67,7 +67,7 @@ class ServiceTroubles:
     def outages(self) -> dict[str, Trouble] | None:
         """Return the trouble of each service that has no instance that is up, or None if this node cannot tell."""
         node = self._engine.node
-        if self._readiness.uncertain_reason() or node.is_adding_members or node.serf.missed_departures.unreported():
+        if self._readiness.uncertain_reason() or node.is_adding_members or node.host.missed_departures.unreported():
             return None
         catalog = self._catalog.get()
         if all(map(catalog.up, catalog.names_not_all_up())):
@@ -77,7 +77,7 @@ class ServiceTroubles:
     def _catalog_with_unlisted(self) -> Catalog[Member]:
         """Return the catalog, with the members that are not listed yet after a restart if they may show an outage."""
         node = self._engine.node
-        unlisted = [] if node.is_adding_members else node.serf.missed_departures.preview(self._engine.clock())
+        unlisted = [] if node.is_adding_members else node.host.missed_departures.preview(self._engine.clock())
         catalog = self._catalog.get()
         if all(catalog.up(said.service) for member in unlisted for said in services_of(member)):
             return catalog

@@ -11,9 +11,9 @@ after taking it:
 Only GNU's cp is known to copy ACLs and extended attributes. With other tools, the script uses Python if it can.
 A mount point is recognized beforehand, because the mv of uutils would overwrite it without a way back.
 
-As with `render`, the directory is locked, and checks follow `model/commands/file_checks.py`. The first check without {} begins
-a trial: the file is installed, and restored if that check or a later one fails. The name of a backup
-begins with a dot and ends in ~, because programs that read a whole directory skip one or the other.
+As with `render`, the directory is locked, and checks follow `model/commands/file_checks.py`. The first check without {}
+begins a trial: the file is installed, and restored if that check or a later one fails. The name of a backup begins with
+a dot and ends in ~, because programs that read a whole directory skip one or the other.
 
 The pieces of a large file (copy_pieces.py) are collected in a *stage*, a private directory whose name has the run ID
 and a random part. A background job watches it, and removes it if the pieces stop coming.

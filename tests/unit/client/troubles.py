@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from gossipd.client.blocking import Health, Trouble
-from gossipd.client.operations.health import Report
+from gossipd.client.operations.health import HealthReport
 from gossipd.model.health.advice import advice_text, advise, command
 from gossipd.model.health.troubles import SPLIT_ADVICE, SPLIT_REASON
 
@@ -49,7 +49,7 @@ def a_health(*records, failed=(), members=3, left=None, cluster="", can_check=Tr
 
 
 def a_report(*records, members_needed=0, **health):
-    return Report(a_health(*records, **health), members_needed)
+    return HealthReport(a_health(*records, **health), members_needed)
 
 
 def host(number):
@@ -90,4 +90,4 @@ class Cluster:
     def report(self, left=None):
         members = list(self.members.values())
         failed = [member.name for member in members if member.status == "failed"]
-        return Report(a_health(*self.records, failed=failed, members=len(members), left=left), members=members)
+        return HealthReport(a_health(*self.records, failed=failed, members=len(members), left=left), members=members)

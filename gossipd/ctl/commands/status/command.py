@@ -10,7 +10,7 @@ from time import time
 from gossipd.base.text import pluralize, printable
 from gossipd.client.blocking import TimedOut, Unreachable
 from gossipd.client.calls import parse_address
-from gossipd.client.operations.health import HealthUnknown, Report, wait_for_health, with_members
+from gossipd.client.operations.health import HealthReport, HealthUnknown, wait_for_health, with_members
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.commands.status import nagios
 from gossipd.ctl.commands.status.document import status_json
@@ -63,14 +63,16 @@ class _Wait:
         self.connect = partial(connect, arguments)
         self._goal = NO_RESPONSE
 
-    def decisive(self, report: Report) -> Report:
+    def decisive(self, report: HealthReport) -> HealthReport:
         """Return the part of a report that decides the exit status. A new machine is not to blame for old failures."""
         return report.without_secondhand() if self._sets_up_machine else report
 
-    def run(self, timeout_s: float, is_acceptable: Callable[[Report], bool], test_extra_s: float = 0.0) -> Report:
+    def run(
+        self, timeout_s: float, is_acceptable: Callable[[HealthReport], bool], test_extra_s: float = 0.0
+    ) -> HealthReport:
         """Return the final report. Raises HealthUnknown."""
 
-        def note_progress(report: Report | None) -> None:
+        def note_progress(report: HealthReport | None) -> None:
             if report is None:
                 self._goal = NO_RESPONSE
             elif is_acceptable(report):
@@ -94,7 +96,7 @@ class _Wait:
         if self.wait_s:
             warn(f"timed out after {self.wait_s:g} s while waiting for {self._goal}")
 
-    def _goals(self, report: Report) -> list[str]:
+    def _goals(self, report: HealthReport) -> list[str]:
         goals = []
         if report.members_needed:
             goals.append(f"{self.members_min} live members ({self.members_min - report.members_needed} so far)")
@@ -131,7 +133,7 @@ def _report_to_user(arguments: Arguments, wait: _Wait) -> int:
     return Exit.PARTIAL
 
 
-def _print_status(report: Report, arguments: Arguments) -> None:
+def _print_status(report: HealthReport, arguments: Arguments) -> None:
     """Print the report as JSON, or as text that fits the terminal unless --all is given."""
     room = Room()
     if size := terminal_size():

@@ -6,12 +6,12 @@ from collections.abc import Iterable
 
 from gossipd.base.text import printable, rfc3339
 from gossipd.client.blocking import Trouble
-from gossipd.client.operations.health import Report
+from gossipd.client.operations.health import HealthReport
 from gossipd.ctl.silences import silence_json
 from gossipd.model.health.trouble_groups import TroubleGroup, by_importance, group_troubles
 
 
-def status_json(report: Report, now: float) -> dict[str, object]:
+def status_json(report: HealthReport, now: float) -> dict[str, object]:
     """Return the STATUS object. `now` is in Unix seconds."""
     health = report.health
     troubles = by_importance(health.troubles)

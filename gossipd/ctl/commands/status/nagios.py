@@ -7,7 +7,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from gossipd.base.text import printable
-from gossipd.client.operations.health import Report
+from gossipd.client.operations.health import HealthReport
 from gossipd.ctl.commands.status.screen import headline, when_left
 from gossipd.ctl.public_health import public_health
 from gossipd.ctl.text.names import names_in_sentence
@@ -35,7 +35,7 @@ class Thresholds(NamedTuple):
     critical: int | None
 
 
-def level_of(report: Report, thresholds: Thresholds) -> Level:
+def level_of(report: HealthReport, thresholds: Thresholds) -> Level:
     """Return OK, WARNING or CRITICAL for the cluster's health.
 
     A node that is cut off and an unplanned outage are always CRITICAL. Too few members are a WARNING, and so is any
@@ -55,7 +55,7 @@ def level_of(report: Report, thresholds: Thresholds) -> Level:
     return Level.OK
 
 
-def describe(report: Report, now: float) -> str:
+def describe(report: HealthReport, now: float) -> str:
     """Return the printable text of the line: the headline, the troubles, and the members that left recently."""
     health = public_health(report.health)
     parts = [headline(report)]
@@ -73,7 +73,7 @@ def describe(report: Report, now: float) -> str:
     return "; ".join(parts)
 
 
-def performance_data(report: Report, thresholds: Thresholds) -> str:
+def performance_data(report: HealthReport, thresholds: Thresholds) -> str:
     """Return the figures for graphs. A threshold in them is the highest value that does not raise the alert."""
     critical = "" if thresholds.critical is None else thresholds.critical - 1
     failed = f"{len(report.health.failed)};{thresholds.warning - 1};{critical}"

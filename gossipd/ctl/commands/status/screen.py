@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from gossipd.base.text import display_width, format_duration, pluralize, printable
 from gossipd.client.blocking import Silence, Trouble
-from gossipd.client.operations.health import Report
+from gossipd.client.operations.health import HealthReport
 from gossipd.ctl.silences import describe_end, describe_scope
 from gossipd.ctl.text.names import names_in_lines
 from gossipd.ctl.text.output import BOLD, colored, colors_wanted
@@ -49,7 +49,7 @@ class _Paragraph(NamedTuple):
     is_cut: bool
 
 
-def headline(report: Report) -> str:
+def headline(report: HealthReport) -> str:
     """Return the one-line summary of the cluster, such as "shop cluster: 3 members, 1 failed, 2 services down"."""
     health = report.health
     states = []
@@ -73,7 +73,7 @@ def when_left(left: Mapping[str, float], now: float) -> str:
     return f"{age} ago" if len(left) == 1 else f"recently, the latest {age} ago"
 
 
-def status_text(report: Report, now: float, room: Room) -> str:
+def status_text(report: HealthReport, now: float, room: Room) -> str:
     """Format the headline, the groups of troubles, the silences and recent leaves. `now` is in Unix seconds."""
     health = report.health
     paragraphs = [_group_paragraph(group, now, room) for group in group_troubles(health.troubles, report.members, now)]

@@ -10,7 +10,7 @@ from itertools import count
 
 from gossipd.base.text import pluralize, printable
 from gossipd.client.blocking import Member, Trouble
-from gossipd.client.operations.health import Report
+from gossipd.client.operations.health import HealthReport
 from gossipd.ctl.commands.status.screen import headline
 from gossipd.ctl.commands.web.sources import Reading
 from gossipd.model.health.trouble_groups import TroubleGroup, group_troubles
@@ -104,7 +104,7 @@ class Cluster:
         """The headline of `gossipctl status`. It claims less than that command, which also tests the paths."""
         if self.doubt:
             return f"State unknown: {printable(self.doubt.reason)}"
-        report = Report(self.health)
+        report = HealthReport(self.health)
         if report.has_trouble or self.health.failed:
             return headline(report) + (f", {self.suspects} suspect" if self.suspects else "")
         if not self.suspects:

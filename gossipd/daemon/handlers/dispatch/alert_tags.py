@@ -9,7 +9,7 @@ import trio
 
 from gossipd.core.alerting.descriptions import ListedMember
 from gossipd.core.alerting.incidents import Reported
-from gossipd.core.alerting.reports import Report
+from gossipd.core.alerting.reports import AlertReport
 from gossipd.core.alerting.topics import TOPICS_MAX
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import Member
@@ -17,7 +17,7 @@ from gossipd.daemon.slices import map_in_slices
 from gossipd.model.health.trouble_groups import shared_tags_of
 
 
-async def with_shared_tags(report: Report, members: list[Member]) -> Report:
+async def with_shared_tags(report: AlertReport, members: list[Member]) -> AlertReport:
     """Add to the details of each group which tags set its members apart."""
     if not any(_is_compared(one.group) for one in report.groups):
         return report

@@ -17,7 +17,7 @@ from gossipd.base.text import printable, to_bytes
 from gossipd.config.handlers import Handler
 from gossipd.core.alerting.alerter import Alerter
 from gossipd.core.alerting.outbox import ID_BYTES
-from gossipd.core.alerting.reports import Report
+from gossipd.core.alerting.reports import AlertReport
 from gossipd.core.commands import CheckPaths
 from gossipd.core.effects import Effect
 from gossipd.core.events import TROUBLE, TroubleEvent
@@ -137,7 +137,7 @@ class _Channel:
 
     def _advance(self, troubles: Sequence[Trouble], runs: Tasks, tests: Tasks, now: float, out: list[Effect]) -> None:
         request = self._alerter.advance(troubles, self._engine.wall(now), now, out)
-        if isinstance(request, Report):
+        if isinstance(request, AlertReport):
             runs.start(self._send, request)
         elif request:
             tests.start(self._test_members, request)
@@ -153,7 +153,7 @@ class _Channel:
             self._alerter.on_tested()
             self._pause.cancel()
 
-    async def _send(self, report: Report) -> None:
+    async def _send(self, report: AlertReport) -> None:
         engine = self._engine
         has_succeeded = False
         try:
@@ -183,7 +183,7 @@ class _Channel:
         if result.succeeded:
             log.info("trouble handler has run id=%s summary=%r", id, event.summary)
             channel = f" via {self.handler.once}" if self.handler.once else ""
-            shared_log = self._engine.node.serf.shared_log
+            shared_log = self._engine.node.host.shared_log
             text = f"sent{channel}: {event.summary}"
             if self.handler.once:
                 self._engine.run_in_core(partial(shared_log.write, history.ALERT, text))

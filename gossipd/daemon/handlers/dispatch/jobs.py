@@ -150,7 +150,7 @@ class Job:
         self._update_fault()
         self._changed.set()
         if is_news:  # Other handlers may run many times a second.
-            engine.run_in_core(partial(engine.node.serf.shared_log.write, history.JOB, text))
+            engine.run_in_core(partial(engine.node.host.shared_log.write, history.JOB, text))
             await self._file.save()
 
     def _update_fault(self) -> None:

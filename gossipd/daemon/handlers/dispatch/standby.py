@@ -48,7 +48,7 @@ class Standby:
         """Follow these `once` names from now on."""
         if self._once is None and names:
             self._once = Once(self._engine.node, self._readiness.may_have_cluster, self._engine.clock())
-            self._engine.node.serf.observer = self._once
+            self._engine.node.host.set_observer(self._once)
             self._tasks.start(self._run_timers)
         if self._once is not None:
             self._once.set_names(names)

@@ -29,7 +29,7 @@ class UserRuns:
 
     def __init__(self, engine: Engine, save_snapshot: SaveSnapshot) -> None:
         self._engine = engine
-        self._runs = engine.node.serf.handler_runs
+        self._runs = engine.node.host.handler_runs
         self._save_snapshot = save_snapshot
         self._rejoin_deadline = trio.current_time() + REJOIN_WAIT_S
 
@@ -67,7 +67,7 @@ class UserRuns:
         node = self._engine.node
         if run.event.is_replay and node.keeps_members and node.may_have_cluster():
             with trio.move_on_at(self._rejoin_deadline):
-                await self._engine.wait_until(lambda: node.serf.events.has_found_cluster)
+                await self._engine.wait_until(lambda: node.host.has_found_cluster)
         if job and not await job.claim(run.event):
             log.info("once handler skipped because another member has run it %s", describe_run(handler, run.event))
             return False

@@ -1,12 +1,12 @@
 """Decides, just before a script starts, whether a signer has allowed this run: on this machine, now, and once.
 
-model/signatures/statement.py has the format of a signature, and conditions.py compares its statement with the query. All
-cryptography is done by ssh-keygen, and the statement is parsed only after ssh-keygen has accepted it. The steps that
-cost least come first, and queries are verified one at a time in the order of their arrival, because any member can send
-them. The daemon imports this module only if it starts the scripts of handlers with `signers` itself.
+model/signatures/statement.py has the format of a signature, and conditions.py compares its statement with the query.
+All cryptography is done by ssh-keygen, and the statement is parsed only after ssh-keygen has accepted it. The steps
+that cost least come first, and queries are verified one at a time in the order of their arrival, because any member can
+send them. The daemon imports this module only if it starts the scripts of handlers with `signers` itself.
 
-A signature may offer several identities of its key (model/signatures/ssh_signatures.py). The first one that any handler for the
-query accepts counts for all of them, so that a command does not run once for each identity, as different users.
+A signature may offer several identities of its key (model/signatures/ssh_signatures.py). The first one that any handler
+for the query accepts counts for all of them, so that a command does not run once for each identity, as different users.
 """
 
 from __future__ import annotations

@@ -21,8 +21,8 @@ from gossipd.client.blocking import (
 from gossipd.client.operations import forget
 from gossipd.client.operations.forget import (
     FailureTimesUnavailable,
+    ForgetResult,
     MembersAlive,
-    Outcome,
     Selection,
     UnknownMembers,
     View,
@@ -212,14 +212,14 @@ def outcome_after(error_class, connect, selection):
 
 def test_the_members_are_forgotten_in_one_request(connect, backend):
     backend.results[ForgetMany] = ForgetManyOutcome(["web2"], ["alpha"], ["beta"], ["gamma"]), ""
-    assert forget_members(connect, Selection(["web1", "web2"], True)) == Outcome(
+    assert forget_members(connect, Selection(["web1", "web2"], True)) == ForgetResult(
         forgotten={"web1"}, alive={"web2"}, confirmed={"alpha"}, unconfirmed={"beta"}, silent={"gamma"}
     )
     assert backend.commands == [ForgetMany(["web1", "web2"])]
 
 
 def test_an_empty_selection_needs_no_request():
-    assert forget_members(pytest.fail, Selection([], True)) == Outcome()
+    assert forget_members(pytest.fail, Selection([], True)) == ForgetResult()
 
 
 @pytest.mark.parametrize(("count", "length", "sizes"), [(1025, 4, [1024, 1]), (513, 250, [256, 256, 1])])
@@ -238,15 +238,15 @@ def test_the_size_of_a_batch_counts_bytes_and_may_reach_the_limit(connect, backe
 
 
 def test_each_node_counts_by_its_worst_response():
-    outcome = Outcome()
+    outcome = ForgetResult()
     outcome.add_nodes(Forgotten({"Confirmed": ["a", "b", "fails"], "Unconfirmed": ["c", "d"], "Silent": ["e"]}))
     outcome.add_nodes(Forgotten({"Confirmed": ["a", "c", "joins"], "Unconfirmed": ["b", "e"], "Silent": ["d"]}))
-    assert outcome == Outcome(confirmed={"a"}, unconfirmed={"b", "c"}, silent={"d", "e"})
+    assert outcome == ForgetResult(confirmed={"a"}, unconfirmed={"b", "c"}, silent={"d", "e"})
 
 
 @pytest.mark.parametrize("first", ["Confirmed", "Unconfirmed", "Silent"])
 def test_a_node_that_was_not_in_the_first_reply_has_not_confirmed_all(first):
-    outcome = Outcome()
+    outcome = ForgetResult()
     outcome.add_nodes(Forgotten({"Confirmed": [], "Unconfirmed": [], "Silent": [], first: ["a"]}))
     outcome.add_nodes(Forgotten({"Confirmed": ["b"], "Unconfirmed": [], "Silent": []}))
     assert outcome.confirmed == set()
@@ -265,7 +265,7 @@ def test_after_a_failed_batch_the_progress_has_the_fate_of_each_member(connect, 
     monkeypatch.setattr(forget, "FORGET_NAMES_MAX", 1)
     monkeypatch.setattr(Client, "forget_many", forget_many)
     backend.results[ForgetMany] = ForgetManyOutcome(confirmed=["alpha"]), ""
-    assert outcome_after(type(error), connect, Selection(["web1", "web2", "web3"], True)) == Outcome(
+    assert outcome_after(type(error), connect, Selection(["web1", "web2", "web3"], True)) == ForgetResult(
         remaining={"web2", "web3"} - uncertain, uncertain=uncertain, forgotten={"web1"}, confirmed={"alpha"}
     )
 
@@ -273,7 +273,7 @@ def test_after_a_failed_batch_the_progress_has_the_fate_of_each_member(connect, 
 @pytest.mark.parametrize("forgets_many", [False, True])
 def test_no_member_is_uncertain_if_the_daemon_is_unreachable(tmp_path, forgets_many):
     connect = partial(Client, str(tmp_path / "none.sock"))
-    assert outcome_after(Unreachable, connect, Selection(["web1"], forgets_many)) == Outcome(remaining={"web1"})
+    assert outcome_after(Unreachable, connect, Selection(["web1"], forgets_many)) == ForgetResult(remaining={"web1"})
 
 
 def test_an_earlier_daemon_gets_a_request_for_each_member(connect, backend, monkeypatch):
@@ -283,7 +283,7 @@ def test_an_earlier_daemon_gets_a_request_for_each_member(connect, backend, monk
         (None, "no member is named 'web3'"),
     ]
     reply_to(backend, monkeypatch, replies)
-    assert forget_members(connect, Selection(["web1", "web2", "web3"], False)) == Outcome(
+    assert forget_members(connect, Selection(["web1", "web2", "web3"], False)) == ForgetResult(
         forgotten={"web1", "web3"}, alive={"web2"}, confirmed={"alpha"}, unconfirmed={"beta"}
     )
     assert backend.commands == [Forget("web1"), Forget("web2"), Forget("web3")]
@@ -313,7 +313,7 @@ def test_an_earlier_daemon_gets_32_requests_before_a_reply_is_read(connect, back
 def test_the_other_replies_of_an_earlier_daemon_are_read_after_an_error(connect, backend, monkeypatch):
     monkeypatch.setattr(forget, "SINGLE_REQUESTS_AT_ONCE", 3)
     reply_to(backend, monkeypatch, [None, (None, "busy"), (ForgetOutcome(["alpha"]), "")])
-    assert outcome_after(ConnectionLost, connect, Selection(["web1", "web2", "web3", "web4"], False)) == Outcome(
+    assert outcome_after(ConnectionLost, connect, Selection(["web1", "web2", "web3", "web4"], False)) == ForgetResult(
         uncertain={"web1"}, remaining={"web2", "web4"}, forgotten={"web3"}, confirmed={"alpha"}
     )
 
@@ -327,7 +327,7 @@ def test_the_replies_of_an_earlier_daemon_are_read_although_a_later_connection_f
 
     connections = []
     backend.results[Forget] = ForgetOutcome(["alpha"]), ""
-    assert outcome_after(ConnectionLost, connect_once, Selection(["web1", "web2", "web3"], False)) == Outcome(
+    assert outcome_after(ConnectionLost, connect_once, Selection(["web1", "web2", "web3"], False)) == ForgetResult(
         forgotten={"web1"}, remaining={"web2", "web3"}, confirmed={"alpha"}
     )
 
@@ -338,4 +338,4 @@ def test_an_interrupt_leaves_the_requests_to_an_earlier_daemon_uncertain(connect
 
     monkeypatch.setattr(forget, "start_forget", lambda client, name: interrupt)
     selection = Selection(["web1", "web2"], False)
-    assert outcome_after(KeyboardInterrupt, connect, selection) == Outcome(uncertain={"web1", "web2"})
+    assert outcome_after(KeyboardInterrupt, connect, selection) == ForgetResult(uncertain={"web1", "web2"})

@@ -9,7 +9,7 @@ import pytest
 
 from gossipd.client.blocking import ClientError, ConnectionLost, TimedOut, Unreachable
 from gossipd.client.operations import health
-from gossipd.client.operations.health import HealthUnknown, Report, wait_for_health, with_members
+from gossipd.client.operations.health import HealthReport, HealthUnknown, wait_for_health, with_members
 from tests.unit.client.troubles import a_health, a_report, outages, trouble_record
 
 CRASHED = trouble_record("crash", ["web2"])
@@ -77,7 +77,7 @@ def test_harmless_troubles_leave_the_cluster_well():
 
 
 def test_a_trouble_too_few_members_or_missing_tests_keep_the_cluster_from_being_well():
-    reports = a_report(CRASHED), a_report(members_needed=1), Report(a_health(), is_tested=False)
+    reports = a_report(CRASHED), a_report(members_needed=1), HealthReport(a_health(), is_tested=False)
     assert [(one.is_well, one.has_trouble) for one in reports] == [(False, True), (False, True), (False, False)]
 
 

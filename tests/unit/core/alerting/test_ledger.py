@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from gossipd.core.alerting import ledger as limits
-from gossipd.core.alerting.incidents import NAMES_MAX, REASON_MAX, Fact, Incident, Outcome, Reported
+from gossipd.core.alerting.incidents import NAMES_MAX, REASON_MAX, Fact, Incident, Reported, Resolution
 from gossipd.core.alerting.ledger import Ledger
 from gossipd.core.alerting.topics import IMPAIRED, TOPICS_MAX, Topic
 from gossipd.core.serf import ledger_exchange as exchange
@@ -79,7 +79,7 @@ def test_copies_merge_alike_in_both_orders(one, other, expected):
         b"[1]",
         b"[" * 9999,
         *(STORED.replace(b'"a"', bad) for bad in (b"1", b'"\\ud800"', b'"%b"' % (b"a" * exchange.BYTES_MAX))),
-        encoded(incident("x", "a")).replace(b"0,false", b"%d,false" % len(Outcome)),
+        encoded(incident("x", "a")).replace(b"0,false", b"%d,false" % len(Resolution)),
     ],
     ids=len,
 )

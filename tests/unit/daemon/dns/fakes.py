@@ -16,7 +16,7 @@ class Cluster:
     """Replaces the engine, its node and `ViewReadiness`."""
 
     def __init__(self, *members: Member, not_ready: str = "") -> None:
-        self.node = self.serf = self.roster = self.missed_departures = self
+        self.node = self.host = self.missed_departures = self
         self.name = "me"
         self.clock = trio.current_time
         self.guard = Guard()
@@ -26,6 +26,7 @@ class Cluster:
         self.has_address.set()
         self.members_version = 0
         self.member_listeners = []
+        self.watch_members = self.member_listeners.append
         self.is_adding_members = False
         self.not_ready = not_ready
         self.missing: list[Member] = []

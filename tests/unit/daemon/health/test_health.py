@@ -74,7 +74,7 @@ class Machine:
         self.troubles, self.member_count = lambda mismatches, now: self.of_core, lambda: self.members
         self.failed, self.needing_restart = lambda: self.down, lambda: self.changed
         self.failing = self.other_nodes = lambda: self.seeds
-        self.rejoiner = self.serf = self.diagnosis = self
+        self.rejoiner = self.host = self.diagnosis = self
         self.unreached, self.is_short_of_cpu = list, lambda now: False
         self.departures = SimpleNamespace(searched=self.known)
         self.searched_addresses, self.is_resolving = lambda: self.searched, lambda: self.resolving

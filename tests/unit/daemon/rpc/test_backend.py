@@ -91,10 +91,8 @@ def test_the_health_reply_mentions_only_members_that_left_recently():
 
 def test_the_ages_of_failures_are_measured_on_the_daemons_clock():
     backend = a_quiet_backend()
-    backend.engine.node.serf = Fake(
-        departures=Fake(failure_times=lambda: {"bea": 2.0}),
-        missed_departures=Fake(failure_times=lambda now: {"cal": now}),
-    )
+    backend.engine.node.departures = Fake(failure_times=lambda: {"bea": 2.0})
+    backend.engine.node.host = Fake(missed_departures=Fake(failure_times=lambda now: {"cal": now}))
     assert backend.failure_ages_body() == {"Ages": {"bea": 5.5, "cal": 0.0}}
 
 

@@ -22,10 +22,10 @@ class Cluster:
     def __init__(self):
         self.now = 0.0
         self.unlisted = []
-        serf = SimpleNamespace(missed_departures=SimpleNamespace(preview=lambda now: self.unlisted))
-        serf.roster = SimpleNamespace(member_listeners=[])
+        host = SimpleNamespace(missed_departures=SimpleNamespace(preview=lambda now: self.unlisted))
+        host.watch_members = [].append
         self.node = SimpleNamespace(
-            name="me", is_adding_members=False, serf=serf, members=lambda: self.members.values(), live_addresses=set
+            name="me", is_adding_members=False, host=host, members=lambda: self.members.values(), live_addresses=set
         )
         self.members = {}
         self.change("a", UP)

@@ -301,7 +301,7 @@ async def test_a_reload_disturbs_only_the_subsystems_whose_settings_have_changed
 async def test_a_new_service_is_listed_as_applied(monkeypatch):
     monkeypatch.setattr(reload, "in_thread", call_without_thread)
     engine, latest = an_engine(), Config(services=(Service("web", 80, labels=("a",)),))
-    engine.node.serf.local_node = SimpleNamespace(tags={}, managed_tags={})
+    engine.node.host.local_node = SimpleNamespace(tags={}, managed_tags={})
     assert (await a_reloader(lambda: latest, engine=engine)[0].reload()).applied == ["service"]
 
 

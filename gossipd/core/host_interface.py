@@ -1,0 +1,50 @@
+"""What the daemon needs from the Serf layer beyond the public API of `Node`. It uses nothing else of `node.serf`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from gossipd.core.effects import Effect
+from gossipd.core.serf.serf import MemberObserver, Serf
+
+
+class HostInterface:
+    """The attribute `host` of a node. It is internal, and may change in any version."""
+
+    def __init__(self, serf: Serf) -> None:
+        self._serf = serf
+        self.blobs = serf.blobs  # The labels of services, for the API.
+        self.handler_runs = serf.handler_runs  # The runs for user events, which survive a restart.
+        self.local_node = serf.local_node  # This node's tags.
+        self.member_clock = serf.clocks.member
+        self.missed_departures = serf.missed_departures  # The members of the snapshot that are not listed yet.
+        self.shared_log = serf.shared_log  # Entries for the history of all members.
+        self.snapshot = serf.snapshot  # The content of the file, and its versions.
+
+    def watch_members(self, listener: Callable[[str], None]) -> None:
+        """Call `listener` with the name of each member that changes, in the middle of the node's step."""
+        self._serf.roster.member_listeners.append(listener)
+
+    def watch_stops(self, listener: Callable[[], None]) -> None:
+        """Call `listener` when the kind of a member's stop changes, which causes no event."""
+        self._serf.roster.stop_listeners.append(listener)
+
+    def set_observer(self, observer: MemberObserver) -> None:
+        self._serf.observer = observer
+
+    @property
+    def has_found_cluster(self) -> bool:
+        """True once this node has a peer's clock for user events."""
+        return self._serf.events.has_found_cluster
+
+    @property
+    def dropped_broadcasts(self) -> int:
+        return self._serf.dropped_broadcasts
+
+    def has_many_updates(self, now: float) -> bool:
+        """Return True while members change their tags so often that this one should do so less."""
+        return self._serf.update_rate.is_busy(now)
+
+    def note_wall_offset(self, offset_s: float, now: float, out: list[Effect]) -> None:
+        """Pass on the Unix time minus the monotonic time, before the snapshot is written."""
+        self._serf.events.note_wall_offset(offset_s, now, out)
