@@ -33,17 +33,22 @@ class JobRecord:
     def __init__(self) -> None:
         self.started: dict[str, int] = {}  # The times of the runs of a `unique` handler, by `job_digest`.
         self.last = LastRun()
-        self.is_running = False  # This member has started such a run, and has no result yet.
+        self.running_since = 0  # The start of such a run on this member, until it has a result.
 
     def note_start(self, digest: str, wall_time: float) -> None:
-        self._add({digest: self._next_time(wall_time)})
-        self.is_running = True
+        self.running_since = self._next_time(wall_time)
+        self._add({digest: self.running_since})
 
     def note_end(self, member: str, failure: str, wall_time: float) -> None:
         self.last = LastRun(self._next_time(wall_time), member, failure)
 
+    def note_late_end(self, member: str, failure: str) -> None:
+        """Record the end of the previous daemon's run. Whatever other members have run since its start is later."""
+        own_time = self.last.time + 1 if self.last.member == member else 0
+        self.last = max(self.last, LastRun(max(self.running_since, own_time), member, failure))
+
     def encode(self) -> bytes:
-        return json.dumps({"started": self.started, "last": self.last, "running": self.is_running}).encode()
+        return json.dumps({"started": self.started, "last": self.last, "running": self.running_since}).encode()
 
     def merge(self, encoded: bytes, is_from_peer: bool = False) -> None:
         """Add what another copy knows. Raises WireError, and then changes nothing."""
@@ -51,12 +56,13 @@ class JobRecord:
             fields = json.loads(encoded)
             time, member, failure = fields["last"]
             last = LastRun(int(time) % TIME_MAX, str(member)[:TEXT_MAX], str(failure)[:TEXT_MAX])
+            running_since = int(fields["running"]) % TIME_MAX
             self._add({key[:DIGEST_LENGTH_MAX]: int(at) % TIME_MAX for key, at in fields["started"].items()})
         except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError):
             raise WireError(BAD_FIELD, "record of a job") from None
         self.last = max(self.last, last)
         if not is_from_peer:
-            self.is_running = fields.get("running") is True
+            self.running_since = running_since
 
     def _add(self, started: dict[str, int]) -> None:
         self.started = dict(sorted((started | self.started).items(), key=lambda item: item[1])[-EVENTS_MAX:])

@@ -9,7 +9,7 @@ from typing import Any
 
 from gossipd.ctl import journal
 from gossipd.ctl.cli.arguments import Arguments
-from gossipd.model.health.history import COMMAND, COMMAND_OVER, SENTENCE_KINDS
+from gossipd.model.health.history import COMMAND, COMMAND_OVER, OUTAGE, OUTAGE_OVER, SENTENCE_KINDS
 
 KINDS = (*journal.EVENT_KINDS, *SENTENCE_KINDS)
 NO_RESULT = "no result: still running, or cut short"
@@ -39,9 +39,17 @@ def read_journal(
 
 def as_history(entries: Iterable[Entry], hides_arguments: bool = False) -> Iterator[Entry]:
     """Yield the entries, which are sorted by time, with the result of each command moved into the one of its start."""
+    outages = set()
     for moment, fields in _with_results(entries):
+        service = str(fields.get("service"))
         if fields["event"] == COMMAND:
             fields["reason"] = _describe_command(fields, hides_arguments)
+        elif fields["event"] == OUTAGE:
+            if fields.get("continued") and service in outages:
+                continue  # A restarted daemon has logged it once more.
+            outages.add(service)
+        elif fields["event"] == OUTAGE_OVER:
+            outages.discard(service)
         yield moment, fields
 
 
@@ -56,8 +64,8 @@ def _with_results(entries: Iterable[Entry]) -> Iterator[Entry]:
                 running.setdefault(run, []).append(fields)
         elif running.get(run):
             running[run].pop()["result"] = fields.get("result")
-        else:  # It has started before the period.
-            waiting.append((moment, fields | {"event": COMMAND}))
+        else:
+            waiting.append((moment, fields | {"event": COMMAND, "is_end": True}))
         while waiting and (waiting[0][1]["event"] != COMMAND or "result" in waiting[0][1]):
             yield waiting.popleft()
     yield from waiting
@@ -68,10 +76,9 @@ def _describe_command(fields: dict[str, Any], hides_arguments: bool) -> str:
     if hides_arguments:
         program, _, rest = command.partition(" ")
         command = program + (" ..." if rest else "") if re.fullmatch(r"[\w./-]+", program) else "..."
+    result = ("started earlier, " if "is_end" in fields else "") + str(fields.get("result") or NO_RESULT)
     # The command comes last, so that its text cannot pass for a result.
-    return (
-        f"on {fields.get('member')}, signed by {fields.get('signer')} ({fields.get('result') or NO_RESULT}): {command}"
-    )
+    return f"on {fields.get('member')}, signed by {fields.get('signer')} ({result}): {command}"
 
 
 def entry_json(moment: float, fields: dict[str, Any]) -> dict[str, object]:

@@ -69,7 +69,7 @@ def test_the_history_of_a_bystander_has_each_fact_of_a_night(webs):
         "started gossipd * has started on web3",
         "outage-over db is available again on web2",
         "silence root silenced alerts about service db on all members for 3s: new version",
-        "command on web3, signed by ann (created): copy app.tar /srv/ (5000000 bytes)",
+        "command on web3, signed by ann (file created): copy app.tar /srv/ (5000000 bytes)",
         "command on web3, signed by ann (failed with status 2): tar xf /srv/app.tar",
         "job web1 ran backup, which failed with status 1",
     )

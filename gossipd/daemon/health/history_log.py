@@ -18,7 +18,7 @@ from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.model.health import history
 from gossipd.model.health.silences import Silence, scope_text
 from gossipd.model.health.troubles import Trouble, first_few
-from gossipd.model.services.tags import ServiceState
+from gossipd.model.services.tags import STARTING, ServiceState
 
 REVIEW_MIN_S = 1.0  # Outages and silences are compared at most this often,
 REVIEW_MAX_S = 5.0  # and at least this often, because doubts about members end with time.
@@ -91,11 +91,20 @@ class HistoryLog:
             self._earlier_outages.discard(service)
             _log(history.OUTAGE_OVER, serving[:NAMES_MAX], text + duration, GOSSIPD_SERVICE=service)
         for service, trouble in (outages or {}).items():
-            if service not in self._outages and len(self._outages) < OUTAGES_MAX:
+            if service not in self._outages and len(self._outages) < OUTAGES_MAX and not self._is_starting(service):
                 self._outages[service] = now
                 text = self._describe_outage(service, trouble)
+                fields = {
+                    "GOSSIPD_SERVICE": service,
+                    "GOSSIPD_CONTINUED": "yes" if service in self._earlier_outages else "",
+                }
                 level = logging.INFO if trouble.is_planned else logging.WARNING
-                _log(history.OUTAGE, trouble.members[:NAMES_MAX], text, level, GOSSIPD_SERVICE=service)
+                _log(history.OUTAGE, trouble.members[:NAMES_MAX], text, level, **fields)
+
+    def _is_starting(self, service: str) -> bool:
+        """Return True if all instances of a service await their first check."""
+        instances = self._catalog.get().troubled(self._engine.node.name).get(service, ())
+        return all(similar.reason == STARTING for similar in instances)
 
     def _describe_outage(self, service: str, trouble: Trouble) -> str:
         reason = f"{first_few(trouble.members)}: {trouble.public_reason or trouble.reason}"
@@ -109,7 +118,7 @@ def _outages_in(restored: RestoredState) -> set[str]:
     announced = set()
     up = set()
     for name, meta in (restored.tags | restored.stopped).items():
-        for said in () if name in restored.left else decode_services(meta):
+        for said in decode_services(meta):
             announced.add(said.service)
             if said.state is ServiceState.UP and name in restored.alive:
                 up.add(said.service)

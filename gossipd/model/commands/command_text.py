@@ -35,7 +35,7 @@ class CommandText:
         if self._cancelled_id:
             return f"cancel {self._cancelled_id}"
         lines = [self._describe_copy()] if self.copy_step else self._script.split("\n")
-        text = "; ".join(filter(None, map(str.strip, lines)))
+        text = " \\n ".join(filter(None, map(str.strip, lines)))
         return text if len(text) <= BRIEF_CHARACTERS_MAX else f"{text[:BRIEF_CHARACTERS_MAX]} ..."
 
     def _describe_copy(self) -> str:

@@ -24,7 +24,7 @@ def test_a_command_is_one_line_at_its_start_with_its_own_result():
     entries = [command("0", "old", "ok"), command("1", "a"), command("2", "b"), {"event": "job", "reason": "x"}]
     entries += [command("3", "c"), command("1", "a", "failed"), command("3", "c", "ok")]
     assert [(moment, fields["reason"]) for moment, fields in as_history(enumerate(entries))] == [
-        (0, "on a, signed by ann (ok): old"),
+        (0, "on a, signed by ann (started earlier, ok): old"),
         (1, "on a, signed by ann (failed): a"),
         (2, f"on a, signed by ann ({NO_RESULT}): b"),
         (3, "x"),
@@ -35,7 +35,14 @@ def test_a_command_is_one_line_at_its_start_with_its_own_result():
 @pytest.mark.parametrize(("text", "shown"), [("uptime", "uptime"), ("/bin/x -p s", "/bin/x ..."), ("KEY=s x", "...")])
 def test_a_page_to_pass_on_has_no_arguments(text, shown):
     ((_, fields),) = as_history([(0, command("1", text, "ok"))], hides_arguments=True)
-    assert fields["reason"] == f"on a, signed by ann (ok): {shown}"
+    assert fields["reason"] == f"on a, signed by ann (started earlier, ok): {shown}"
+
+
+def test_an_outage_that_outlasts_a_restart_has_one_start():
+    begun = {"event": "outage", "service": "db"}
+    again = begun | {"continued": "yes"}
+    entries = [again, again, begun, begun | {"event": "outage-over"}, again]
+    assert [moment for moment, _ in as_history(enumerate(entries))] == [0, 2, 3, 4]
 
 
 def test_in_the_packages_only_root_is_believed_about_commands(ctl, machine, monkeypatch):
@@ -43,7 +50,7 @@ def test_in_the_packages_only_root_is_believed_about_commands(ctl, machine, monk
     fields = {f"GOSSIPD_{key.upper()}": value for key, value in command("1", "\x1b[2J", "ok").items()}
     machine.journal(fields | {"__REALTIME_TIMESTAMP": "0"})
     assert ctl("events", "--since=1h", "--type=job,command")[1].endswith(
-        "command        on a, signed by ann (ok): \\x1b[2J\n"
+        "command        on a, signed by ann (started earlier, ok): \\x1b[2J\n"
     )
     assert " ".join(machine.calls("journalctl")[0][4:]) == (
         f"_UID={os.geteuid()} GOSSIPD_EVENT=job + "
@@ -54,14 +61,14 @@ def test_in_the_packages_only_root_is_believed_about_commands(ctl, machine, monk
 
 
 def test_the_first_range_of_the_page_has_all_outages_beside_a_larger_failure():
-    times = {-900: "outage", -850: "outage", -800: "outage-over", -500: "outage", -400: "outage-over"}
+    times = {-900: "outage", -800: "outage-over", -500: "outage", -400: "outage-over"}
     changes = [Change(NOW + at, {"event": kind, "service": "db", "member": "a"}) for at, kind in times.items()]
     changes += [change(-60, "member-failed", f"web{number}", reason="why") for number in range(1, 31)]
     data = page_data(history_of(reading([member("a")]), changes=changes))
     row = data["timeline"]["ranges"]["incident"]["rows"][0]
     assert (row["state"], row["members"]) == ("outage", ["db"])
     assert [end - start for start, end in row["bars"]] == [100_000, 100_000]
-    assert [line["text"] for line in data["history"]["lines"][5:]] == ["30 members: why; web[1-30]"]
+    assert [line["text"] for line in data["history"]["lines"][4:]] == ["30 members: why; web[1-30]"]
 
 
 def test_the_page_has_the_newest_lines():

@@ -204,12 +204,12 @@ def _journal_troubles(changes: Iterable[Change]) -> list[Episode]:
 
 
 def _journal_outages(changes: Iterable[Change], cluster: Cluster) -> list[Episode]:
-    """Return the outages in the journal. A restarted daemon logs those that last once more."""
+    """Return the outages in the journal."""
     episodes = []
     unended: dict[str, Episode] = {}
     for moment, fields in changes:
         service = str(fields.get("service"))
-        if fields["event"] == OUTAGE and service not in unended:
+        if fields["event"] == OUTAGE:
             unended[service] = Episode(service, State.OUTAGE, moment, moment)
             episodes.append(unended[service])
         elif fields["event"] == OUTAGE_OVER and (outage := unended.pop(service, None)):

@@ -30,6 +30,7 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.faults import OUTPUT_ADVICE
 from gossipd.daemon.handlers.dispatch.record_file import RecordFile
 from gossipd.daemon.handlers.launch.process import ProcessResult
+from gossipd.daemon.handlers.launch.results import JOB_PREFIX
 from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import WireError
@@ -52,7 +53,7 @@ class Job:
 
     def __init__(self, engine: Engine, key: str, handler: Handler, candidates: Candidates, snapshot_path: str) -> None:
         self.handler = handler
-        self.queued: set[str] = set()  # The digests of the events whose `unique` runs wait or run here.
+        self.queued: set[str] = set()  # The digests of the events whose runs wait or run here.
         self._engine = engine
         self._key = key
         self._candidates = candidates
@@ -76,7 +77,7 @@ class Job:
     async def run(self) -> None:
         """Keep the fault and the file in step with the record, until `stop` is called."""
         await self._file.load()
-        self._awaits_earlier_run = self._record.is_running
+        self._awaits_earlier_run = bool(self._record.running_since)
         self._loaded.set()
         if not self._is_stopped:
             self._engine.node.ledger_exchange.responders[self._key] = self._respond
@@ -116,14 +117,14 @@ class Job:
         if engine.life.end_requested.is_set():  # The members may not have been asked. The next daemon resumes the run.
             await trio.sleep_forever()
         self._awaits_earlier_run = False
-        self._record.note_start(job_digest(event), engine.wall(engine.clock()))
+        self._record.note_start(job_digest(event), self._wall_time())
         await self._file.save()
         await self._exchange()
+        self._log(f"started {self.handler.once}")
         return True
 
     async def note_result(self, result: ProcessResult) -> None:
-        duration = f" after {format_duration(result.duration_s)}" if result.duration_s >= 1 else ""
-        await self._note_end("" if result.succeeded else result.in_words(), result.in_words() + duration)
+        await self._note_end("" if result.succeeded else result.in_words(), result.in_words(with_duration=True))
 
     async def note_error(self) -> None:
         await self._note_end(NOT_RUN, NOT_RUN)
@@ -136,22 +137,33 @@ class Job:
 
     async def _note_end(self, failure: str, outcome: str) -> None:
         await self._loaded.wait()
+        record = self._record
+        name = self._engine.node.name
+        # Handlers without `unique` may run many times a second.
+        is_news = self.handler.unique or (failure != self.failure if failure else bool(record.last.failure))
+        if self._awaits_earlier_run:
+            outcome += f" (started {format_duration(self._wall_time() - record.running_since / 1000)} earlier)"
+            record.note_late_end(name, failure)
+        else:
+            record.note_end(name, failure, self._wall_time())
         self._awaits_earlier_run = False
-        self._record.is_running = False
-        await self._set_last(failure, f"ran {self.handler.once}, which {outcome}")
+        record.running_since = 0
+        self._changed.set()
+        if is_news:
+            self._log(f"ran {self.handler.once}, which {outcome}")
+            await self._file.save()
 
     async def reset(self) -> None:
-        await self._set_last("", f"had the failure of {self.handler.once} reset by hand, without a run")
-
-    async def _set_last(self, failure: str, text: str) -> None:
-        engine = self._engine
-        is_news = self.handler.unique or failure != self._record.last.failure
-        self._record.note_end(engine.node.name, failure, engine.wall(engine.clock()))
+        self._record.note_end(self._engine.node.name, "", self._wall_time())
         self._update_fault()
-        self._changed.set()
-        if is_news:  # Other handlers may run many times a second.
-            engine.run_in_core(partial(engine.node.host.shared_log.write, history.JOB, text))
-            await self._file.save()
+        self._log(f"no longer reports that {self.handler.once} failed: an administrator has run reset-failed")
+        await self._file.save()
+
+    def _log(self, text: str) -> None:
+        self._engine.run_in_core(partial(self._engine.node.host.shared_log.write, history.JOB, text))
+
+    def _wall_time(self) -> float:
+        return self._engine.wall(self._engine.clock())
 
     def _update_fault(self) -> None:
         engine = self._engine
@@ -161,18 +173,19 @@ class Job:
         name = self.handler.once
         cause = TroubleCause.JOB if self.handler.unique else TroubleCause.HANDLER
         advice = advise(*OUTPUT_ADVICE, "to dismiss the failure, run:", command(f"gossipctl reset-failed {name}"))
-        age_s = max(engine.wall(engine.clock()) - self._record.last.time / 1000, 0.0)
+        age_s = max(self._wall_time() - self._record.last.time / 1000, 0.0)
         engine.faults.report(self, Fault(cause, f"the last run of the job {name} {self.failure}", advice), age_s=age_s)
 
     async def _exchange(self) -> bool:
         """Merge the record with those of the first members. Return True if one of them is about to claim a run."""
         node = self._engine.node
         names = [name for name in self._candidates(self.handler.once, KEEPERS) if name != node.name]
+        is_stopping = self._engine.life.end_requested.is_set  # A claimed run must start before the daemon ends.
         replies: list[SharedLedger | None] = []
         for member in filter(None, map(node.member, names)):
             self._engine.run_in_core(partial(node.ledger_exchange.start, member, self._shared(), replies.append))
         with trio.move_on_after(TIMEOUT_S):
-            await self._engine.wait_until(lambda: len(replies) == len(names))
+            await self._engine.wait_until(lambda: len(replies) == len(names) or is_stopping())
         for reply in filter(None, replies):
             with suppress(WireError):
                 self._respond(reply)
@@ -201,7 +214,9 @@ class Jobs:
         self.by_key = {}
         for handler in handlers:
             if handler.once and any(kind not in (MEMBERS, TROUBLE) for kind, _ in handler.filters):
-                name = f"job.{handler.once}-{zlib.crc32(ascii(sorted(map(tuple, handler.filters))).encode()):08x}"
+                name = JOB_PREFIX + handler.once
+                if not handler.unique:  # Several such handlers may have one name.
+                    name += f".{zlib.crc32(ascii(sorted(map(tuple, handler.filters))).encode()):08x}"
                 counts[name] += 1
                 key = f"{name}-{counts[name]}"
                 if key not in earlier:

@@ -6,7 +6,7 @@ import logging
 import re
 from collections.abc import Callable
 
-from gossipd.base.text import format_duration, to_text
+from gossipd.base.text import to_text
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.launch.launcher import Finish
 from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX
@@ -51,9 +51,7 @@ class CommandLog:
         goes_on = step is CopyStep.PIECE or (step is CopyStep.OFFER and not is_unchanged(result.output))
         if not (goes_on and result.succeeded):
             copied = _COPY_RESULT.search(result.output) if step and result.succeeded else None
-            duration = f" after {format_duration(result.duration_s)}" if result.duration_s >= 1 else ""
-            self.log_end(to_text(copied[1]) if copied else result.in_words() + duration)
-        return result
+            self.log_end(f"file {to_text(copied[1])}" if copied else result.in_words(with_duration=True))
 
     def _fields(self, kind: str, result: str = "") -> dict[str, object]:
         return journal_fields(

@@ -19,7 +19,7 @@ from functools import partial
 
 import trio
 
-from gossipd.base.text import to_bytes
+from gossipd.base.text import format_duration, to_bytes
 from gossipd.core.events import NOT_RUN_STATUS
 from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX
 from gossipd.daemon.handlers.launch.subreaper import Subreaper
@@ -95,11 +95,12 @@ class ProcessResult:
             return False
         return -self.status in _STOP_SIGNALS or self.status - SHELL_SIGNAL_BASE in _STOP_SIGNALS
 
-    def in_words(self) -> str:
+    def in_words(self, with_duration: bool = False) -> str:
         """Say how the script has ended, as in "failed with status 3"."""
+        duration = f" after {format_duration(self.duration_s)}" if with_duration and self.duration_s >= 1 else ""
         if self.timed_out:
-            return "timed out"
-        return f"failed with {self.describe().replace('=', ' ')}" if self.status else "succeeded"
+            return f"timed out{duration}"
+        return f"failed with {self.describe().replace('=', ' ')}{duration}" if self.status else f"succeeded{duration}"
 
     def describe(self) -> str:
         """Return the exit status as a log field, such as `status=3` or `signal=SIGKILL`."""

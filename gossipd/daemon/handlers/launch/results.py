@@ -20,6 +20,7 @@ from gossipd.model.commands.handlers import EXEC_QUERY
 KEPT_QUERIES_MAX = 256  # The service keeps the results of this many queries, and then drops the oldest.
 # Finished scripts whose results cannot be reported yet keep this much output in all. Beyond that, 8 KiB of each remain.
 HELD_OUTPUT_BYTES_MAX = 32 << 20
+JOB_PREFIX = "job."  # The result of a handler with `once` is kept too, under a token that begins like this.
 POLL_INTERVAL_S = 0.1  # `KeptResults.wait` checks this often whether all scripts of a query have finished.
 
 _PARTIAL_NOTE = b"another handler for this query has succeeded on this member"

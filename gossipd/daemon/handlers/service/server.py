@@ -27,7 +27,7 @@ from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX, abbreviate
 from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, RunOrder
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, STOP_SIGNAL_SKEW_S, ProcessResult, not_run
-from gossipd.daemon.handlers.launch.results import KeptResults, result_for_error, source_of
+from gossipd.daemon.handlers.launch.results import JOB_PREFIX, KeptResults, result_for_error, source_of
 from gossipd.daemon.handlers.launch.user import HandlerError, User
 from gossipd.daemon.handlers.service.accepted import AcceptedHandlers
 from gossipd.daemon.handlers.service.libraries import Libraries, file_id
@@ -59,6 +59,7 @@ from gossipd.model.commands.exec_payload import is_control_request
 from gossipd.model.commands.live_output import decode_piece_request
 
 IDLE_S = 30.0  # The service exits after this long without work. systemd starts it again for the next request.
+JOB_RESULT_S = 12 * 3600.0  # It stays this much longer if a stopped daemon has yet to fetch the result of a job.
 SOCKET_CHECK_S = 0.2  # The service checks this often whether its socket unit has been stopped.
 RUNS_MAX = 64  # At most this many scripts run at the same time.
 CHECKS_MAX = 84  # So many check commands may run in addition. A node's tags have room for no more instances.
@@ -112,7 +113,7 @@ class HandlerService:
                 open_requests = len(tasks)
                 if open_requests or has_connection:
                     idle_at = trio.current_time() + IDLE_S
-                if not open_requests and (trio.current_time() >= idle_at or self._may_upgrade()):
+                if not open_requests and (trio.current_time() >= idle_at + self._linger_s() or self._may_upgrade()):
                     return  # systemd also holds the socket, so a waiting request starts a new process.
                 if not has_connection:
                     if not os.path.exists(self._socket_path):
@@ -123,6 +124,9 @@ class HandlerService:
                 else:
                     with GUARD:
                         await self._accept(tasks)
+
+    def _linger_s(self) -> float:
+        return JOB_RESULT_S if any(token.startswith(JOB_PREFIX.encode()) for token in self._results.tokens) else 0.0
 
     def _may_upgrade(self) -> bool:
         """Return True if a new process would run newer code, and no result would be lost with this one."""

@@ -83,6 +83,13 @@ async def test_a_restart_loses_neither_end_of_an_outage(logged, before, after, e
 
 
 @in_virtual_time
+async def test_an_outage_of_a_member_that_had_left_ends_and_a_first_check_is_none(logged):
+    restored = RestoredState(left={"b": "127.0.0.2:7946"}, tags={"b": encode_map(UP)})
+    async with running(UP | {"service:web": "80:down:starting"}, restored):
+        assert logged() == ["outage-over db is available again on n1"]
+
+
+@in_virtual_time
 async def test_the_number_of_outages_is_limited(logged, monkeypatch):
     monkeypatch.setattr(history_log, "OUTAGES_MAX", 2)
     async with running({f"service:{name}": "80:down:refused" for name in "abc"}):

@@ -35,5 +35,5 @@ def test_the_line_of_a_copy_has_its_checks():
 
 
 def test_a_script_becomes_one_line_with_a_mark_if_it_is_cut():
-    assert CommandText(b"cd /\n\n  ls\n").brief() == "cd /; ls"
+    assert CommandText(b"cd /\n\n  ls\n").brief() == r"cd / \n ls"
     assert CommandText(b"x" * (BRIEF_CHARACTERS_MAX + 1)).brief() == "x" * BRIEF_CHARACTERS_MAX + " ..."

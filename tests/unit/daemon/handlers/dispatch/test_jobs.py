@@ -94,7 +94,7 @@ async def test_three_timers_cause_one_run_even_if_a_member_has_just_died(skew_s,
         await trio.sleep(20)
         await cluster[1].send(b"tuesday")
         assert runs(cluster)[0] == [b"monday", b"tuesday"] and not any(runs(cluster)[1:])
-        assert cluster[1].history == cluster[0].history and len(cluster[0].history) == 2
+        assert cluster[1].history == cluster[0].history and len(cluster[0].history) == 4
 
 
 @in_virtual_time
@@ -159,6 +159,28 @@ async def test_a_run_that_loses_power_is_a_failure_and_is_not_repeated(tmp_path)
 
 
 @in_virtual_time
+async def test_a_claimed_run_starts_although_the_daemon_stops_while_a_member_is_silent():
+    async with machines(3) as cluster:
+        cluster[2].scope.cancel()
+        await cluster[1].send(b"monday", 3.3)
+        cluster[0].engine.life.end_requested.set()
+        await cluster[0].dispatcher.close()
+        cluster[0].scope.cancel()
+        await trio.sleep(30)
+        assert runs(cluster) == [[b"monday"], [], []]
+
+
+def test_a_lost_result_does_not_outweigh_a_later_success_elsewhere():
+    own, other = JobRecord(), JobRecord()
+    own.note_start("monday", 100)
+    other.note_end("b", "", 200)
+    own.note_late_end("a", "no result")
+    assert own.last.failure
+    own.merge(other.encode(), is_from_peer=True)
+    assert own.last == other.last
+
+
+@in_virtual_time
 async def test_members_get_a_limited_amount_of_history_from_each_other():
     async with machines(3) as cluster:
         for machine in cluster[:2] * (ENTRIES_AT_ONCE + 10):
@@ -174,7 +196,7 @@ def test_a_record_keeps_the_latest_runs_even_if_the_clock_goes_back():
         record.note_start(str(number), 1000 - number)
     other = JobRecord()
     other.merge(record.encode(), is_from_peer=True)
-    assert [*other.started] == [str(number + 1) for number in range(EVENTS_MAX)] and not other.is_running
+    assert [*other.started] == [str(number + 1) for number in range(EVENTS_MAX)] and not other.running_since
 
 
 @pytest.mark.parametrize("text", [b"", b"[]", b'{"last":[1,"a","b"],"started":[]}', b'{"last":[1e999,0,0]}'])

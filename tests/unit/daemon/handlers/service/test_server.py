@@ -838,6 +838,16 @@ async def test_the_idle_time_starts_when_the_last_request_has_ended(tmp_path, mo
     assert await time_of_exit(tmp_path, daemon) == pytest.approx(1.5 + busy_s + 2, abs=0.3)
 
 
+@in_virtual_time
+async def test_the_result_of_a_job_is_kept_for_longer_than_that_of_a_query(tmp_path, monkeypatch, launcher):
+    async def daemon(path: str) -> None:
+        await result_from(await send(path, Request("slow", token=b"job.backup-1 1")))
+
+    monkeypatch.setattr(service, "IDLE_S", 2)
+    monkeypatch.setattr(service, "JOB_RESULT_S", 10)
+    assert await time_of_exit(tmp_path, daemon) == pytest.approx(3 + 2 + 10, abs=0.3)
+
+
 @pytest.mark.parametrize(("token", "exit_at"), [(b"", 3), (b"t", 5)])
 @in_virtual_time
 async def test_an_upgrade_waits_until_scripts_have_ended_and_their_results_are_reported(
