@@ -140,8 +140,8 @@ def test_the_handlers_page_lists_exactly_the_variables_that_handlers_get():
     for event in (failed, alert, UserEvent("deploy", None, 1, True), QueryEvent(1, "load", None, 1, "a", 1.0)):
         found |= {name.decode() for name in event_variables(event, "a", {})}
     found |= set(re.findall(r'"(SERF_\w+)":', inspect.getsource(check_command)))
-    listed = re.findall(r"^\.It Ev (.*)$", (MAN / "gossipd-handlers.7").read_text(), re.M)
-    assert set(" , ".join(listed).split(" , ")) == found | {"SERF_TAG_ Ns Ar NAME"}
+    listed = re.findall(r"^\| `([A-Z]+_[^|]*)` \|", (REFERENCE / "gossipd-handlers.7.md").read_text(), re.M)
+    assert set("`, `".join(listed).split("`, `")) == found | {"SERF_TAG_NAME"}
 
 
 def test_a_page_has_every_exit_code_of_its_program_and_no_other():

@@ -187,9 +187,9 @@ def test_status_counts_the_failures_of_a_limited_number_of_members(monkeypatch):
 
 
 def test_the_manual_lists_the_rules():
-    manual = (ROOT / "man/gossipd-handlers.7").read_text()
+    manual = (ROOT / "docs/reference/gossipd-handlers.7.md").read_text()
     rules = [*holds.TOPIC_HOLDS, *holds.MESSAGE_HOLDS, holds.unsteady, *(rule for rule, _ in endings.ENDINGS)]
-    assert [rule.__name__ for rule in rules if f".It Sy {rule.__name__} " not in manual] == []
+    assert [rule.__name__ for rule in rules if f"| **{rule.__name__}** |" not in manual] == []
 
 
 def test_instances_that_restart_slowly_in_turn_send_no_alert():

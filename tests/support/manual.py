@@ -18,7 +18,7 @@ from tests.support.program_pages import PAGES
 
 MAN = ROOT / "man"
 REFERENCE = ROOT / "docs/reference"
-WRITTEN_IN_MDOC = ("gossipd.8", "gossipd-from-serf.7", "gossipd-handlers.7", "gossipd-resume.8")
+WRITTEN_IN_MDOC = ("gossipd.8", "gossipd-from-serf.7", "gossipd-resume.8")
 NOTICE = "Do not edit: python -m tests.support.manual generates this file."
 
 
