@@ -67,11 +67,10 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
         "cluster": _swim(
             "cluster",
             Text("a name of at most 64 bytes without spaces", bytes_max=CLUSTER_NAME_BYTES_MAX, pattern=r"\S*"),
-            "The name of the cluster. Nodes with different cluster names reject each other, so two clusters cannot "
-            "merge by accident. A node whose cluster name was replaced does not rejoin the members in its snapshot. "
-            "To rename a running cluster, first set an empty name on all nodes. The name does not keep out attackers, "
-            "who can send any name; use encryption for that. If the setting is empty, the cluster has no name. If it "
-            "is not set at all, the node uses the name that came with its invitation, if any.",
+            "The name of the cluster. Nodes with different names reject each other, which prevents accidental merges "
+            "but not attacks. If unset, the name comes from the node's invitation, if any. If empty, the cluster has "
+            "no name. To rename a running cluster, first set an empty name on all nodes, because a node whose "
+            "cluster name is replaced does not rejoin the members in its snapshot.",
         ),
         "admit_unnamed": _swim(
             "admit_unnamed",
@@ -107,8 +106,8 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
         "flush_interval": _serf(
             "snapshot_flush_s",
             _INTERVAL,
-            "The longest delay before a change is written to the snapshot. The clocks alone may wait 30 seconds "
-            "longer, and new tags of other live members one second longer for each full 8 kB of the file.",
+            "The longest delay before a change is written to the snapshot. If only the Lamport clocks have changed, "
+            "add 30 seconds. For the tags of other live members, add one second per 8 kB of the file.",
         ),
         "recovery_interval": _serf("snapshot_recovery_s", _INTERVAL, "The delay before a failed write is retried."),
     },
@@ -260,8 +259,9 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
         "tombstone_timeout": _serf(
             "tombstone_timeout_s",
             _INTERVAL,
-            "How long a member that left stays in the member list. The last one with a service stays until it is "
-            "forgotten, and one that is not back from a reboot for 3 days longer than reconnect_timeout.",
+            "How long a member that left stays in the member list. The last member that provides a service stays "
+            "until it is forgotten. A member that does not return from a reboot stays for reconnect_timeout plus 3 "
+            "days.",
         ),
         "flap_timeout": _serf(
             "flap_timeout_s",

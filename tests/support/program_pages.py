@@ -38,7 +38,7 @@ The packaged service reads
 .Pp
 Unknown keys, values of the wrong type and values out of range are errors.
 The daemon reports all errors at once, each with its file, line and key.
-.Pp
+.Ss Applying changes
 To make a running daemon read the files again, run
 .Ql systemctl reload gossipd
 or
@@ -47,7 +47,7 @@ Changes take effect immediately, except for the settings marked
 .Dq Needs a restart
 below.
 If the files contain any error, the daemon keeps all of its current settings.
-.Pp
+.Ss Durations and addresses
 A duration is either a number of seconds, or a string such as
 .Ql 1.5s ,
 .Ql 200ms
@@ -56,6 +56,7 @@ or
 The units are those of gossipctl, including ms, s, m, h, d and w.
 Serf's JSON files allow only ns, us, ms, s, m and h.
 A number that looks like milliseconds still means seconds, but causes a warning.
+.Pp
 An address is a host name or an IP address with an optional port, written as
 host, host:port or [v6]:port.
 .Sh SETTINGS
@@ -172,15 +173,16 @@ def gossipctl_page() -> str:
     return "".join(
         (
             GOSSIPCTL_HEAD,
+            ".Ss Options of all commands\n",
             "The following options may be given before or after any command:\n",
             _options(GLOBAL_OPTIONS),
             ".Pp\n",
             _text(f"All commands except {_commands_without_output()} also accept these options:"),
             _list(OUTPUT_OPTIONS),
-            ".Pp\n",
+            ".Ss Durations and times\n",
             _text(DURATIONS),
             _text(TIMES),
-            ".Pp\n",
+            ".Ss Repeated options\n",
             _text(REPETITIONS),
             ".Sh COMMANDS\n",
             _text("The following sections describe the commands by task:"),
