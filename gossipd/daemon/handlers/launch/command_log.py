@@ -52,6 +52,7 @@ class CommandLog:
         if not (goes_on and result.succeeded):
             copied = _COPY_RESULT.search(result.output) if step and result.succeeded else None
             self.log_end(f"file {to_text(copied[1])}" if copied else result.in_words(with_duration=True))
+        return result
 
     def _fields(self, kind: str, result: str = "") -> dict[str, object]:
         return journal_fields(

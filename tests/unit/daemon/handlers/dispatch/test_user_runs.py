@@ -25,7 +25,7 @@ async def test_only_the_runs_that_had_not_started_are_resumed(caplog):
         await trio.sleep(5)
     async with running(engine, *map(table, ["slow", "quick", "new"]), launcher=second):
         await trio.sleep(5)
-    assert names(second) == [("slow", "b"), ("slow", "c")] and not engine.node.serf.handler_runs.unfinished()
+    assert names(second) == [("slow", "b"), ("slow", "c")] and not engine.node.host.handler_runs.unfinished()
     assert [caplog.text.count(words) for words in ("not run again", "queued again", "event dropped")] == [2, 2, 2]
 
 
@@ -43,7 +43,7 @@ async def test_a_replay_waits_for_the_cluster_and_runs_only_with_a_record(write_
         emit(engine, replace(user("a"), is_replay=True), user("b"))
         await trio.sleep(100)
     assert names(launcher) == [("x", name) for name in expected] and launcher.starts()[0] == REJOIN_WAIT_S + write_s
-    assert list(node.serf.handler_runs.marks()) == ["me"]
+    assert list(node.host.handler_runs.marks()) == ["me"]
 
 
 @in_virtual_time
@@ -51,4 +51,4 @@ async def test_a_run_still_waits_if_the_daemon_stops_during_the_write():
     engine = an_engine()
     async with running(engine, table("x"), launcher=FakeLauncher(), save=trio.sleep_forever):
         emit(engine, user("a"))
-    assert list(engine.node.serf.handler_runs.unfinished().values()) == [False]
+    assert list(engine.node.host.handler_runs.unfinished().values()) == [False]
