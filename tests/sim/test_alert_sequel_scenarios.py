@@ -120,3 +120,8 @@ def test_the_guess_of_a_lone_member_withdraws_no_alert_of_the_others():
 
 def test_the_unsent_view_of_the_other_side_of_a_split_displaces_no_real_alert():
     check_alerts("new a b c d e f g h; wait 5; split b c; wait 5; wait 35; mail *; kill g; wait 15; wait 70", 1002184)
+
+
+def test_a_failure_within_one_side_is_told_although_both_have_reported_the_split():
+    history = "new a b c d e f g h i j k l; wait 133; split b d f g; wait 45; split h j; wait 120"
+    check_alerts(f"{history}; cut g; mail *; wait 90", 1101254)

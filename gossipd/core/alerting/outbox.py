@@ -238,7 +238,9 @@ class Outbox:
         if cut and cut.is_guess and not fact.is_guess:
             return False  # The guess of a lone member does not outweigh what several members have confirmed.
         if cut and cut.group.since - GAP_MAX_S <= group.since <= (cut.ended or inf):
-            return True
+            # If this side has reported the split too, a member that it loses later is news.
+            mirror = lost.get(cut.witness) if fact.topic.aspect == LOST and not fact.is_guess else None
+            return not (mirror and mirror.group.since + GAP_MAX_S < group.since < (mirror.ended or inf))
         # Only a member that has stayed in touch with the cluster knows that it was the witness that was cut off.
         has_stayed = fact.is_guess and survey.wall_time_of(survey.sees_cluster_since) <= group.since
         return has_stayed and fact.witness != self._name and fact.witness in survey.view.drained

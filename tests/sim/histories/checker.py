@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from textwrap import wrap
+from time import process_time
 from unittest.mock import patch
 
 from tests.sim.histories.alerts import AlertFleet, draw_alert_history
@@ -14,6 +15,7 @@ from tests.sim.run import Run
 from tests.sim.trace import Trace
 from tests.sim.world import World
 
+SHRINK_CPU_S_MAX = 120  # The sweep must not kill a run before it has reported its failure.
 SHRINK_RUNS_MAX = 150
 
 
@@ -71,7 +73,10 @@ def shrink(steps: list[str], seed: int, broken: Broken, check) -> tuple[list[str
     length = max(1, len(steps) // 3)
     end = len(steps)
     has_shrunk = False
+    deadline = process_time() + SHRINK_CPU_S_MAX
     for _ in range(SHRINK_RUNS_MAX):
+        if process_time() > deadline:
+            break
         if end <= 0:
             if length == 1 and not has_shrunk:
                 break
