@@ -122,7 +122,7 @@ def test_a_command_is_followed_and_cancelled_as_on_the_page_even_after_a_restart
     assert (status, moment.sub("", output)) == (0, moment.sub("", listed.replace(*ids)))
     assert fleet.type(cancel.replace(*ids)) == (0, cancelled)
     assert "sleep 600" not in fleet.site.web1.output("systemctl status -n0 gossipd-handlers")
-    logged = f"label='{USER}' id={ids[1]} command='echo started; sleep 600'"
+    logged = f"command='echo started; sleep 600' id={ids[1]} .* label='{USER}'"
     assert logged in fleet.site.lb.run("journalctl -u gossipd --grep 'signed name='")
 
 

@@ -66,7 +66,7 @@ def test_a_long_command_is_followed_cancelled_and_repeated(lab, ctl, example):
     assert second.wait(WAIT_S) == 0
     assert [re.findall(rf"{name}: (\w+)", output()) for name in ("web1", "web2")] == [["job", "end"]] * 2
     assert ctl("running", "--tag=role=web") == (0, "idle: web1, web2\n", "")
-    logged = f"id={cancel[-1]} command={script!r}"
+    logged = f"command={script!r} id={cancel[-1]}"
     assert [(lab.directory / f"{agent.name}.log").read_text().count(logged) for agent in (web1, web2)] == [2, 1]
 
 

@@ -61,5 +61,5 @@ class Scene:
         # The earlier reading must not change with the members.
         members = [copy(one) for one in self.members.values()]
         cluster = Cluster(reading(members, self.troubles, self.at), earlier.cluster if earlier else None)
-        self._history = History(cluster, sorted(self.changes), earlier)
+        self._history = History(cluster, sorted(self.changes, key=lambda change: change.time), earlier)
         return page_data(self._history, since, live=live)

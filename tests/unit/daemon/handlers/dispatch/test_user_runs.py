@@ -7,7 +7,6 @@ import pytest
 import trio
 
 from gossipd.daemon.handlers.dispatch.user_runs import REJOIN_WAIT_S, REPLAY_DISK_WAIT_S
-from tests.support.serf import SerfBench
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, running, table, user
 
@@ -38,7 +37,7 @@ async def test_a_replay_waits_for_the_cluster_and_runs_only_with_a_record(write_
 
     engine, launcher = an_engine(), FakeLauncher()
     node = engine.node
-    node.serf, node.keeps_members, node.may_have_cluster = SerfBench().serf, True, lambda: True
+    node.keeps_members, node.may_have_cluster = True, lambda: True
     async with running(engine, table("x"), launcher=launcher, save=save):
         emit(engine, replace(user("a"), is_replay=True), user("b"))
         await trio.sleep(100)
