@@ -123,7 +123,7 @@ def test_a_command_is_followed_and_cancelled_as_on_the_page_even_after_a_restart
     assert fleet.type(cancel.replace(*ids)) == (0, cancelled)
     assert "sleep 600" not in fleet.site.web1.output("systemctl status -n0 gossipd-handlers")
     logged = f"command='echo started; sleep 600' id={ids[1]} .* label='{USER}'"
-    assert logged in fleet.site.lb.run("journalctl -u gossipd --grep 'signed name='")
+    assert re.search(logged, fleet.site.lb.run("journalctl -u gossipd --grep 'signed name='"))
 
 
 def test_a_cancel_leaves_no_process_however_it_was_started(fleet):

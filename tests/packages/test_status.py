@@ -82,7 +82,8 @@ def test_the_journal_has_the_fields_that_the_page_names(web1):
     fields = re.findall(
         r"^\| `(\w+)` \|", section_of("reference/gossipd-troubles.7.md", "Journal fields"), re.MULTILINE
     )
-    assert {"GOSSIPD_EVENT", "GOSSIPD_MEMBER", "GOSSIPD_REASON"} <= set(fields) <= {*entry, "GOSSIPD_SERVICES"}
+    written = {key for key in entry if key.startswith("GOSSIPD_")}
+    assert {"GOSSIPD_EVENT", "GOSSIPD_MEMBER", "GOSSIPD_REASON"} <= written <= set(fields)
     assert entry["GOSSIPD_MEMBER"] == "web2" and entry["GOSSIPD_REASON"].startswith("declared dead by ")
 
 
