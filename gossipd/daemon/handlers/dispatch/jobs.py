@@ -27,7 +27,6 @@ from gossipd.core.events import MEMBERS, TROUBLE, UserEvent
 from gossipd.core.job_record import JobRecord, job_digest
 from gossipd.core.serf.ledger_exchange import TIMEOUT_S, SharedLedger
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.dispatch.faults import OUTPUT_ADVICE
 from gossipd.daemon.handlers.dispatch.record_file import RecordFile
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.results import JOB_PREFIX
@@ -43,6 +42,8 @@ PAUSE_S = 1.0  # The longest pause between those attempts.
 REVIEW_S = 10.0  # While a member shows a failure, it asks this often for later runs.
 NOT_RUN = "could not be carried out"
 NO_RESULT = "has no result, because gossipd or the machine stopped"
+# Only the handler service has the output of a run that has outlasted a restart.
+OUTPUT_ADVICE = advise("for its output, run:", command("journalctl -e -u gossipd -u gossipd-handlers"))
 
 Candidates = Callable[[str, int], list[str]]
 """Returns up to so many of the first members that have a `once` name."""
