@@ -125,3 +125,7 @@ def test_the_unsent_view_of_the_other_side_of_a_split_displaces_no_real_alert():
 def test_a_failure_within_one_side_is_told_although_both_have_reported_the_split():
     history = "new a b c d e f g h i j k l; wait 133; split b d f g; wait 45; split h j; wait 120"
     check_alerts(f"{history}; cut g; mail *; wait 90", 1101254)
+
+
+def test_an_outage_that_a_member_finds_at_its_return_is_no_effect_of_its_absence():
+    check_alerts("new a b c d e; wait 0.3; kill b; wait 35; mail *; reboot c; start b; replace c f; wait 60", 1202131)

@@ -20,7 +20,7 @@ from gossipd.core.alerting.ledger import Ledger, merged_facts
 from gossipd.core.alerting.messages import Message, State
 from gossipd.core.alerting.reports import AlertReport, report_of
 from gossipd.core.alerting.sightings import Sighting, due_news
-from gossipd.core.alerting.survey import Survey
+from gossipd.core.alerting.survey import SETTLE_S, Survey
 from gossipd.core.alerting.topics import IMPAIRED, LOST, OUTAGE, Topic, means_loss
 from gossipd.model.health.incidents import GAP_MAX_S
 from gossipd.model.health.trouble_groups import RECENT_S
@@ -216,7 +216,7 @@ class Outbox:
         for draft in ledger.drafts:
             facts = []
             for fact in draft.facts:
-                is_doubtful = self._may_be_split(fact, lost)
+                is_doubtful = self._may_be_split(fact, draft.reported_at, lost)
                 if not (known.covers(fact) or (is_doubtful and (doubtful.covers(fact) or self._is_unseen(fact)))):
                     facts.append(fact)
                     (doubtful if is_doubtful else known).add([fact])
@@ -229,7 +229,7 @@ class Outbox:
         """Return True if this node is in contact with the cluster, and does not see the trouble."""
         return not (self._survey.lost or self._survey.sightings.is_shown(fact.topic))
 
-    def _may_be_split(self, fact: Fact, lost: dict[str, Fact]) -> bool:
+    def _may_be_split(self, fact: Fact, due_at: int, lost: dict[str, Fact]) -> bool:
         """Return True for a loss or an outage seen during a split whose other side has reported that, or need not."""
         survey, group = self._survey, fact.group
         if not (means_loss(group.cause) or fact.topic.aspect in (LOST, OUTAGE)):
@@ -237,7 +237,9 @@ class Outbox:
         cut = lost.get(fact.witness)
         if cut and cut.is_guess and not fact.is_guess:
             return False  # The guess of a lone member does not outweigh what several members have confirmed.
-        if cut and cut.group.since - GAP_MAX_S <= group.since <= (cut.ended or inf):
+        # A trouble that has outlasted the return of its witness is real.
+        seen_until = max(group.since, due_at - SETTLE_S)
+        if cut and cut.group.since - GAP_MAX_S <= group.since and seen_until <= (cut.ended or inf):
             # If this side has reported the split too, a member that it loses later is news.
             mirror = lost.get(cut.witness) if fact.topic.aspect == LOST and not fact.is_guess else None
             return not (mirror and mirror.group.since + GAP_MAX_S < group.since < (mirror.ended or inf))
