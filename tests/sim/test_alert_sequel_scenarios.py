@@ -129,3 +129,7 @@ def test_a_failure_within_one_side_is_told_although_both_have_reported_the_split
 
 def test_an_outage_that_a_member_finds_at_its_return_is_no_effect_of_its_absence():
     check_alerts("new a b c d e; wait 0.3; kill b; wait 35; mail *; reboot c; start b; replace c f; wait 60", 1202131)
+
+
+def test_an_outage_is_told_although_its_witness_was_lost_before_and_after_it():
+    check_alerts("new a b c; reboot b; wait 90; mail *; start b; wait 5; service c; wait 90; cut b; wait 90", 1300619)

@@ -81,6 +81,8 @@ class Incident:
     revision: int = 0  # This is 0 for a draft and 1 after the alert. Each update with bad news raises it.
     version: int = 0  # A Lamport time, which every change raises.
     facts: tuple[Fact, ...] = ()  # Without any, it is closed.
+    # For a draft, the members that may have been across a split from its witness, or None if any may have been.
+    other_side: tuple[str, ...] | None = None
 
     @cached_property
     def lasting(self) -> list[Fact]:

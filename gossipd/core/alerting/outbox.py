@@ -20,7 +20,7 @@ from gossipd.core.alerting.ledger import Ledger, merged_facts
 from gossipd.core.alerting.messages import Message, State
 from gossipd.core.alerting.reports import AlertReport, report_of
 from gossipd.core.alerting.sightings import Sighting, due_news
-from gossipd.core.alerting.survey import SETTLE_S, Survey
+from gossipd.core.alerting.survey import LOST_MAX, Survey
 from gossipd.core.alerting.topics import IMPAIRED, LOST, OUTAGE, Topic, means_loss
 from gossipd.model.health.incidents import GAP_MAX_S
 from gossipd.model.health.trouble_groups import RECENT_S
@@ -164,8 +164,18 @@ class Outbox:
         if self.due:
             facts = merged_facts(facts_of(self._survey, self.due))
             began = min(fact.group.since for fact in facts)
-            self._ledger.put(Incident(self._entropy(ID_BYTES).hex(), began, int(self._survey.wall_time), facts=facts))
+            draft = Incident(self._entropy(ID_BYTES).hex(), began, int(self._survey.wall_time), facts=facts)
+            self._ledger.put(replace(draft, other_side=self._other_side()))
             self.review()
+
+    def _other_side(self) -> tuple[str, ...] | None:
+        """Return the candidates that do not respond and have not been reported, or None if that may be any member."""
+        survey = self._survey
+        told = {fact.topic.member for one in self._ledger.told for fact in one.lasting if fact.topic.aspect == LOST}
+        names = [
+            name for name in {*self._keepers.candidates, *survey.view.unlisted} - told if not survey.responds(name)
+        ]
+        return None if survey.lost or len(names) > LOST_MAX else tuple(sorted(names))
 
     def record_ends(self) -> None:
         """Record all ends that this node can see. It has its turn, and has just tested the members."""
@@ -216,7 +226,7 @@ class Outbox:
         for draft in ledger.drafts:
             facts = []
             for fact in draft.facts:
-                is_doubtful = self._may_be_split(fact, draft.reported_at, lost)
+                is_doubtful = self._may_be_split(fact, draft, lost)
                 if not (known.covers(fact) or (is_doubtful and (doubtful.covers(fact) or self._is_unseen(fact)))):
                     facts.append(fact)
                     (doubtful if is_doubtful else known).add([fact])
@@ -229,7 +239,7 @@ class Outbox:
         """Return True if this node is in contact with the cluster, and does not see the trouble."""
         return not (self._survey.lost or self._survey.sightings.is_shown(fact.topic))
 
-    def _may_be_split(self, fact: Fact, due_at: int, lost: dict[str, Fact]) -> bool:
+    def _may_be_split(self, fact: Fact, draft: Incident, lost: dict[str, Fact]) -> bool:
         """Return True for a loss or an outage seen during a split whose other side has reported that, or need not."""
         survey, group = self._survey, fact.group
         if not (means_loss(group.cause) or fact.topic.aspect in (LOST, OUTAGE)):
@@ -237,12 +247,9 @@ class Outbox:
         cut = lost.get(fact.witness)
         if cut and cut.is_guess and not fact.is_guess:
             return False  # The guess of a lone member does not outweigh what several members have confirmed.
-        # A trouble that has outlasted the return of its witness is real.
-        seen_until = max(group.since, due_at - SETTLE_S)
-        if cut and cut.group.since - GAP_MAX_S <= group.since and seen_until <= (cut.ended or inf):
-            # If this side has reported the split too, a member that it loses later is news.
-            mirror = lost.get(cut.witness) if fact.topic.aspect == LOST and not fact.is_guess else None
-            return not (mirror and mirror.group.since + GAP_MAX_S < group.since < (mirror.ended or inf))
+        is_mutual = cut and (draft.other_side is None or cut.witness in draft.other_side)
+        if cut and is_mutual and cut.group.since - GAP_MAX_S <= group.since <= (cut.ended or inf):
+            return True
         # Only a member that has stayed in touch with the cluster knows that it was the witness that was cut off.
         has_stayed = fact.is_guess and survey.wall_time_of(survey.sees_cluster_since) <= group.since
         return has_stayed and fact.witness != self._name and fact.witness in survey.view.drained
