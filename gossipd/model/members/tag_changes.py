@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 
-def tag_changes(before: Mapping[str, str], after: Mapping[str, str]) -> dict[str, str]:
+def describe_tag_changes(before: Mapping[str, str], after: Mapping[str, str]) -> dict[str, str]:
     """Return a phrase for each tag that was added, changed or removed, sorted by its key."""
     changes = {}
     for key in sorted(before.keys() | after.keys()):

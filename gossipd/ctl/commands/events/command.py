@@ -28,7 +28,7 @@ from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.tables import note_on_cuts
 from gossipd.ctl.text.terminal import COLUMNS_DEFAULT, terminal_size
 from gossipd.ctl.text.wrapping import fill_lines
-from gossipd.model.members.tag_changes import tag_changes
+from gossipd.model.members.tag_changes import describe_tag_changes
 
 COUNT_MAX = 10**9  # the upper limit of --count
 KINDS_WITH_REASON = ("member-failed", "member-leave", "isolated", "reconnected")  # their lines show the reason
@@ -144,7 +144,7 @@ def _as_change(kind: str, member: Member) -> Change:
     if "address" in previous:
         parts.append(f"moved from {previous['address']} to {member.address}")
     if "tags" in previous:
-        parts += tag_changes(previous["tags"], member.tags).values()
+        parts += describe_tag_changes(previous["tags"], member.tags).values()
     return Change(time(), kind, [member.name], member.address + _describe_change(kind, member), ", ".join(parts))
 
 

@@ -182,13 +182,12 @@ class _Channel:
         result = result or not_run("gossipd is stopping")
         if result.succeeded:
             log.info("trouble handler has run id=%s summary=%r", id, event.summary)
-            channel = f" via {self.handler.once}" if self.handler.once else ""
             shared_log = self._engine.node.host.shared_log
-            text = f"sent{channel}: {event.summary}"
             if self.handler.once:
+                text = f"sent via {self.handler.once}: {event.summary}"
                 self._engine.run_in_core(partial(shared_log.write, history.ALERT, text))
             else:  # Each member sends the same alert.
-                shared_log.write_locally(history.ALERT, text)
+                shared_log.write_locally(history.ALERT, f"sent: {event.summary}")
             self.fault = None
             self._engine.faults.clear(self)
         elif not self._is_stopped:

@@ -183,19 +183,23 @@ class Job:
         names = [name for name in self._candidates(self.handler.once, KEEPERS) if name != node.name]
         is_stopping = self._engine.life.end_requested.is_set  # A claimed run must start before the daemon ends.
         replies: list[SharedLedger | None] = []
+        own = self._shared()
         for member in filter(None, map(node.member, names)):
-            self._engine.run_in_core(partial(node.ledger_exchange.start, member, self._shared(), replies.append))
+            self._engine.run_in_core(partial(node.ledger_exchange.start, member, own, replies.append))
         with trio.move_on_after(TIMEOUT_S):
             await self._engine.wait_until(lambda: len(replies) == len(names) or is_stopping())
         for reply in filter(None, replies):
             with suppress(WireError):
-                self._respond(reply)
+                self._merge(reply)
         return any(reply and reply.is_busy for reply in replies)
 
     def _respond(self, request: SharedLedger) -> SharedLedger:
-        self._record.merge(request.ledger, is_from_peer=True)
-        self._changed.set()
+        self._merge(request)
         return self._shared()
+
+    def _merge(self, shared: SharedLedger) -> None:
+        self._record.merge(shared.ledger, is_from_peer=True)
+        self._changed.set()
 
     def _shared(self) -> SharedLedger:
         return SharedLedger(self._key, self._record.encode(), self._is_asking)

@@ -15,7 +15,6 @@ from gossipd.daemon.handlers.signatures.claim import Claim
 from gossipd.daemon.log.fields import journal_fields
 from gossipd.model.commands.command_text import CommandText
 from gossipd.model.commands.copy_script import CopyStep, is_unchanged
-from gossipd.model.commands.handlers import EXEC_QUERY
 from gossipd.model.health import history
 from gossipd.model.signatures.statement import run_id_of
 
@@ -27,8 +26,8 @@ log = logging.getLogger("gossipd.handlers")
 class CommandLog:
     """One run. The steps of a large copy share an ID: the first has the start, and the one that ends it the result."""
 
-    def __init__(self, handler: Handler, claim: Claim, signer: str, query_name: str, payload: bytes) -> None:
-        text = CommandText(payload) if query_name == EXEC_QUERY else None
+    def __init__(self, handler: Handler, claim: Claim, signer: str, query_name: str, text: CommandText | None) -> None:
+        """`text` is None for other queries than exec."""
         self._command = text.brief() if text else f"query {query_name[:LOGGED_NAME_MAX]}"
         self._copy_step = text.copy_step if text else None
         self._node = claim.node

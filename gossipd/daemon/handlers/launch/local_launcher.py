@@ -100,15 +100,16 @@ class LocalLauncher(Launcher):
         if is_list_request(query_name, stdin):
             return lambda timeout_s, on_near_timeout: self._commands.describe()
         signer = admitted[SIGNER_VARIABLE]
-        command_log = CommandLog(handler, claim, to_text(signer), query_name, stdin)
+        text = CommandText(stdin) if query_name == EXEC_QUERY else None
+        command_log = CommandLog(handler, claim, to_text(signer), query_name, text)
         command_log.log_start()
         if run_id := run_to_cancel(query_name, stdin):
             handlers = [handler, *await verifier.other_exec_handlers(handler, claim)]
             return partial(command_log.finish, lambda *_: self._commands.cancel(run_id, handlers, signer))
         spawn = partial(self._spawn, handler, admitted, stdin, token)
         try:
-            if query_name == EXEC_QUERY and (own_id := run_id_of(claim.signature)):
-                command = RunningCommand(own_id, to_text(signer), int(time.time()), CommandText(stdin).listed())
+            if text and (own_id := run_id_of(claim.signature)):
+                command = RunningCommand(own_id, to_text(signer), int(time.time()), text.listed())
                 return partial(command_log.finish, self._commands.start(command, handler, spawn))
             return partial(command_log.finish, spawn().finish)
         except HandlerError:
