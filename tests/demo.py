@@ -26,7 +26,7 @@ import dns.message
 import dns.query
 
 from gossipd.client.blocking import ClientError
-from gossipd.config.sections import DNS_PORT
+from gossipd.config.daemon_settings import DNS_PORT
 from gossipd.ctl.text.output import Exit
 from tests.support.processes import GOSSIPCTL, WAIT_S, Agent, Gossipd, Lab, alive, wait_until, wait_until_all_see
 from tests.support.terminal import run_on_terminal

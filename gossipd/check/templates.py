@@ -87,7 +87,7 @@ class HandlerTemplates:
         `script` and `user` are the handler's. `has_service` is True if its render command has the option --service.
         """
         try:
-            from gossipd.render.environment import NEEDS_SERVICE, TemplateBug
+            from gossipd.render.jinja_environment import NEEDS_SERVICE, TemplateBug
             from gossipd.render.template import Template
         except ImportError:
             _add_new(self.warnings, f"template {path}: render needs Jinja2: {jinja2_install_command()}")

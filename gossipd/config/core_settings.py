@@ -326,4 +326,4 @@ CORE_SETTINGS: dict[str, dict[str, Setting]] = {
         ),
     },
 }
-"""The core's settings by section and key. Sections other than [swim] and [serf] also have keys in `sections.py`."""
+"""The core's settings by section and key. Sections other than [swim] and [serf] continue in daemon_settings.py."""

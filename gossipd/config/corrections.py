@@ -7,8 +7,8 @@ import tomllib
 from collections.abc import Iterator
 from contextlib import suppress
 
+from gossipd.config.daemon_settings import HANDLER, SERVICE
 from gossipd.config.schema import SETTINGS, TABLES
-from gossipd.config.sections import HANDLER, SERVICE
 from gossipd.config.serf_json import SETTING_BY_SERF_KEY
 from gossipd.config.source import did_you_mean
 from gossipd.config.value_types import Durations, Seconds, Setting, ValueType, show_duration

@@ -15,8 +15,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from glob import escape, glob
 
+from gossipd.config.daemon_settings import HANDLER, SERVICE
 from gossipd.config.schema import SETTINGS, Config
-from gossipd.config.sections import HANDLER, SERVICE
 from gossipd.config.serf_json import SerfFile
 from gossipd.config.source import ConfigSource, printable_name, read_json, read_text
 from gossipd.errors import ConfigError

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from gossipd.base.text import printable
-from gossipd.config.sections import SERVICE_SETTINGS
+from gossipd.config.daemon_settings import SERVICE_SETTINGS
 from gossipd.config.services import Service
 from gossipd.config.source import did_you_mean
 from gossipd.config.value_types import Choice, ListOf, Seconds, Text, ValueType

@@ -6,14 +6,14 @@ import errno
 import logging
 import os
 
+from gossipd.config.daemon_settings import API_PORT, DNS_PORT, ApiSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import API_PORT, DNS_PORT, ApiSection
 from gossipd.core.addresses import WILDCARDS, Address, is_loopback
-from gossipd.daemon.access import Permissions, read_permissions
 from gossipd.daemon.address.advertise import bind_address, resolve
 from gossipd.daemon.health.faults import Fault, Faults
 from gossipd.daemon.net.sockets import BindError, TcpListener, UdpPort, bind_gossip, bind_tcp
 from gossipd.daemon.rpc.listeners import RpcListener, bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
+from gossipd.daemon.rpc_permissions import Permissions, read_permissions
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
 from gossipd.model.health.advice import advise, command

@@ -6,12 +6,12 @@ import logging
 import signal
 from collections.abc import AsyncIterator
 
-from gossipd.config.sections import LeaveSection
+from gossipd.config.daemon_settings import LeaveSection
 from gossipd.core.commands import Leave
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.settings.reload import Reloader
 from gossipd.daemon.settings.settings import Settings
-from gossipd.daemon.system.shutdown import stop_kind
+from gossipd.daemon.system.machine_shutdown import stop_kind
 from gossipd.errors import CommandError
 from gossipd.model.members.stops import StopKind
 

@@ -19,7 +19,7 @@ from typing import Any
 
 import jinja2
 
-from gossipd.render.environment import PLAIN_WORD, MissingTag, MissingTagError, Record, Tags, Trace
+from gossipd.render.jinja_environment import PLAIN_WORD, MissingTag, MissingTagError, Record, Tags, Trace
 from gossipd.render.ranges import RangeTooLong, large_number
 
 # These errors depend on a value rather than on its type.

@@ -14,7 +14,16 @@ import jinja2
 from jinja2 import nodes
 
 from gossipd.render.blame import blame_for_error, blame_for_unsafe, with_small_tags
-from gossipd.render.environment import Environment, Fields, LimitExceeded, Missing, Record, Tags, TemplateBug, Trace
+from gossipd.render.jinja_environment import (
+    Environment,
+    Fields,
+    LimitExceeded,
+    Missing,
+    Record,
+    Tags,
+    TemplateBug,
+    Trace,
+)
 from gossipd.render.limits import Overrun, join_output, run_limited
 from gossipd.render.managed_file import Rejected
 from gossipd.render.ranges import RangeTooLong

@@ -15,10 +15,10 @@ from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 from statistics import median
 
-from gossipd.config.sections import API_PORT
+from gossipd.config.daemon_settings import API_PORT
 from gossipd.core.services.labels import ServiceLabels, encode_labels, tag_for
 from gossipd.daemon.api.server import CONNECTIONS_MAX
-from gossipd.daemon.system.limits import raise_file_limit
+from gossipd.daemon.system.process_limits import raise_file_limit
 from tests.bench.costs import cpu_s
 from tests.bench.large import SETTLE_S, RecordedGossipd
 from tests.bench.page import conditions, markdown_table, write_results

@@ -26,7 +26,7 @@ from statistics import median
 
 import dns.exception
 
-from gossipd.config.sections import DNS_PORT
+from gossipd.config.daemon_settings import DNS_PORT
 from gossipd.core.addresses import Address
 from gossipd.core.wire.codec import encode
 from gossipd.core.wire.messages import Ping

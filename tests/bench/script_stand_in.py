@@ -33,7 +33,7 @@ from gossipd.core.wire.codec import decode, encode
 from gossipd.core.wire.messages import PING, SUSPECT, USER, Ack, Ping, PushPullEntry, User
 from gossipd.core.wire.stream import StreamDecoder, encode_user, seal_stream
 from gossipd.daemon.gossip.exchange import read_message
-from gossipd.daemon.system.limits import raise_file_limit
+from gossipd.daemon.system.process_limits import raise_file_limit
 from gossipd.errors import WireError
 from gossipd.model.commands.live_output import Piece, decode_piece_request
 from tests.bench.stand_in import IP_PKTINFO, StandIn

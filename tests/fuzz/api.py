@@ -8,7 +8,7 @@ from random import Random
 
 import h11
 
-from gossipd.config.sections import ApiSection
+from gossipd.config.daemon_settings import ApiSection
 from gossipd.core.api.documents import Labels, as_unicode, encode
 from gossipd.core.api.requests import WAIT_MAX_S, Refusal, Route
 from gossipd.core.services.labels import ServiceLabels, decode_labels, encode_labels

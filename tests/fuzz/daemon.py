@@ -27,7 +27,7 @@ from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.log.member_events import log_member_event
 from gossipd.daemon.log.output import LogRing
 from gossipd.daemon.rpc.backend import Backend
-from gossipd.daemon.rpc.session import Session
+from gossipd.daemon.rpc.commands import Session
 from gossipd.errors import CommandError
 from tests.support.commands import called_back
 from tests.support.memory import MemoryNetwork

@@ -9,7 +9,7 @@ import dns.edns
 import dns.flags
 import dns.rcode
 
-from gossipd.core.dns.messages import MESSAGE_BYTES_MAX, OPCODE
+from gossipd.core.dns.codec import MESSAGE_BYTES_MAX, OPCODE
 from gossipd.core.dns.responder import NETWORK_BYTES_MAX, PLAIN_BYTES_MAX, respond
 from tests.fuzz.mutations import Mutator, Seed
 from tests.support.name_server import WEB, parse, provider, providers, query, zones_of

@@ -19,7 +19,6 @@ from gossipd.core.event_filters import parse_filters
 from gossipd.core.events import MEMBERS
 from gossipd.core.serf.messages import QueryMessage, UserEventMessage, encode_query, encode_user_event
 from gossipd.core.wire.messages import USER
-from gossipd.daemon.access import Permissions
 from gossipd.daemon.handlers.dispatch.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
@@ -27,6 +26,7 @@ from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResu
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.rpc.listeners import RpcListener
 from gossipd.daemon.rpc.server import run_rpc
+from gossipd.daemon.rpc_permissions import Permissions
 from tests.fuzz.daemon import HANDSHAKE, PEERS, STARTED_S, Daemon, request
 from tests.support.fakenode import saved
 from tests.support.subsystems import FakeReadiness

@@ -11,7 +11,7 @@ from pathlib import Path
 import dns.message
 import dns.query
 
-from gossipd.config.sections import DNS_PORT
+from gossipd.config.daemon_settings import DNS_PORT
 from tests.packages.guides import follow
 from tests.soak.balancing import RATE, REQUEST_TIMEOUT_S, Load, request
 from tests.support.booted import Booted, Machine

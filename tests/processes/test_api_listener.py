@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from gossipd.config.sections import API_PORT
+from gossipd.config.daemon_settings import API_PORT
 from tests.support.api_client import get, read
 from tests.support.browser import Browser
 from tests.support.netns import Network

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.core.dns.messages import AAAA, PTR, A, Question
+from gossipd.core.dns.codec import AAAA, PTR, A, Question
 from gossipd.core.mdns.messages import Packet, Record, decode, encode
 from gossipd.core.mdns.service import ServiceRecords
 from tests.support.bridge import FIND_S, GROUP, GROUP_V6, Bridge, seen

@@ -9,7 +9,7 @@ import dns.message
 import dns.query
 import pytest
 
-from gossipd.config.sections import DNS_PORT
+from gossipd.config.daemon_settings import DNS_PORT
 from gossipd.daemon.net.sockets import CLIENT_BUFFER_BYTES, is_address_missing
 from tests.support.name_server import WEB, ask, summary
 from tests.support.netns import Network

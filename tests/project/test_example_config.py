@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
+from gossipd.config.daemon_settings import HANDLER_SETTINGS, SECTIONS, SERVICE_SETTINGS
 from gossipd.config.loader import load
 from gossipd.config.schema import SETTINGS, Config
-from gossipd.config.sections import HANDLER_SETTINGS, SECTIONS, SERVICE_SETTINGS
 from gossipd.config.services import Service
 from tests.support.example_toml import example
 from tests.support.paths import ROOT

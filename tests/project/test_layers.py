@@ -73,10 +73,10 @@ USES_TRIO = ("daemon", "serfcli.agent", "client.trio")
 ROOT_ENTRY_POINTS = ("daemon.handlers.service.server", "daemon.handlers.signatures.verifier")
 ROOT_FOLDERS = ("daemon.handlers.service", "daemon.handlers.launch", "daemon.handlers.signatures")
 ROOT_HELPERS = (
-    "access",
     "log.fields",
     "log.output",
     "log.throttle",
+    "rpc_permissions",
     "settings.validation",
     "state.files",
     "system.startup_imports",

@@ -18,8 +18,8 @@ from pathlib import Path
 import pytest
 
 import gossipd
+from gossipd.config.daemon_settings import RpcSection
 from gossipd.config.flags import parse
-from gossipd.config.sections import RpcSection
 from gossipd.daemon.lifecycle import EXIT_NAME_LOST
 from tests.support.paths import ROOT
 from tests.support.processes import Lab, wait_until

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from gossipd.core.alerting import endings, holds, picture, view
+from gossipd.core.alerting import endings, holds, member_index, picture
 from tests.sim.faults import check
 from tests.sim.histories.mails import (
     A_REFUSES,
@@ -146,7 +146,7 @@ def test_a_cascade_quotes_the_service_that_does_not_respond(monkeypatch, depende
 @pytest.mark.parametrize(("failure", "repair"), [("service", "service"), ("kill", "start")])
 def test_a_mass_failure_names_all_members_and_hands_over_to_those_that_remain(monkeypatch, failure, repair):
     monkeypatch.setattr(picture, "TOPICS_MAX", 4)
-    monkeypatch.setattr(view, "CHANGES_MAX", 2)
+    monkeypatch.setattr(member_index, "CHANGES_MAX", 2)
     history = f"{failure} b; {failure} d; {failure} e; wait 50; {repair} b; wait 20; {repair} d; wait 50"
     begun, update, over = mails_of(f"updates; new a b c d e; wait 25; {history}")
     assert begun["groups"][0]["members"] == ["b", "d", "e"] and over["groups"][0]["members"] == ["e"]

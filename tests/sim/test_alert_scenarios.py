@@ -13,8 +13,8 @@ from gossipd.core.alerting import alerter, endings, outbox, survey
 from gossipd.core.alerting.endings import GONE_S
 from gossipd.core.alerting.incidents import Resolution
 from gossipd.core.alerting.keepers import Keepers
+from gossipd.core.alerting.member_index import STARTUP_S
 from gossipd.core.alerting.outbox import LAST_RESORT_RETRY_S
-from gossipd.core.alerting.view import STARTUP_S
 from gossipd.model.health import episodes
 from tests.sim.histories import alerts
 from tests.sim.histories.alerts import AlertFleet

@@ -9,7 +9,7 @@ from textwrap import dedent
 import pytest
 
 from gossipd.core.node import Node
-from gossipd.core.serf import messages, queues, snapshot_format, state_sync
+from gossipd.core.serf import broadcast_queues, messages, snapshot_format, state_sync
 from gossipd.core.serf.event_history import EventHistory
 from gossipd.core.serf.handler_runs import HandlerRuns
 from gossipd.core.serf.members.departure_records import DepartureRecords
@@ -19,7 +19,7 @@ from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.serf.snapshot_format import SnapshotParser
 from gossipd.core.serf.user_events import UserEvents
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.model.services import catalog
 from tests.sim.histories import checker
@@ -97,7 +97,7 @@ FAULTS = {
     ),
     "an event that has waited for a recipient reaches a new machine": (
         "new a; event a; wait 5; split a; new b; wait 5; new c; wait 3",
-        [(queues, "LONE_EVENT_S", 1e9)],
+        [(broadcast_queues, "LONE_EVENT_S", 1e9)],
         "2 not before creation",
     ),
     "an event runs again after a leave": (

@@ -15,7 +15,7 @@ from tests.sim.histories.model import REBOOT_TIMEOUT_S
 
 @pytest.fixture(autouse=True)
 def free_rebuilds(monkeypatch):
-    for module in ("services.catalog", "dns.view"):
+    for module in ("services.catalog", "dns.current_zones"):
         monkeypatch.setattr(f"gossipd.daemon.{module}.thread_time", float)
 
 

@@ -7,7 +7,7 @@ from contextlib import closing
 from http.client import HTTPConnection
 from typing import Any, NamedTuple
 
-from gossipd.config.sections import API_PORT
+from gossipd.config.daemon_settings import API_PORT
 from tests.support.processes import WAIT_S
 
 NO_RESPONSE = 0

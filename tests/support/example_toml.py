@@ -8,8 +8,8 @@ from __future__ import annotations
 import inspect
 import textwrap
 
+from gossipd.config.daemon_settings import HANDLER, HANDLER_SETTINGS, SECTIONS, SERVICE, SERVICE_SETTINGS
 from gossipd.config.schema import NEEDS_RESTART, SETTINGS
-from gossipd.config.sections import HANDLER, HANDLER_SETTINGS, SECTIONS, SERVICE, SERVICE_SETTINGS
 from gossipd.config.value_types import Setting
 
 HEADER = """\

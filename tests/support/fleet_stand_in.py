@@ -40,7 +40,7 @@ from gossipd.core.wire.packet import Envelope
 from gossipd.core.wire.secure import Keyring
 from gossipd.core.wire.stream import StreamDecoder, encode_push_pull, seal_stream
 from gossipd.daemon.gossip.exchange import read_message
-from gossipd.daemon.system.limits import raise_file_limit
+from gossipd.daemon.system.process_limits import raise_file_limit
 from gossipd.errors import WireError
 from tests.support.crowd import serf_state
 from tests.support.processes import GOSSIP_PORT, die_with_parent

@@ -11,7 +11,7 @@ import dns.message
 import dns.query
 import dns.rcode
 
-from gossipd.config.sections import DNS_PORT
+from gossipd.config.daemon_settings import DNS_PORT
 from gossipd.core.addresses import pack_ip
 from gossipd.core.dns.responder import respond
 from gossipd.core.dns.zones import Zones

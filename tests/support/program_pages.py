@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from gossipd.config.daemon_settings import HANDLER, HANDLER_SETTINGS, SECTIONS, SERVICE, SERVICE_SETTINGS
 from gossipd.config.schema import NEEDS_RESTART, SETTINGS
-from gossipd.config.sections import HANDLER, HANDLER_SETTINGS, SECTIONS, SERVICE, SERVICE_SETTINGS
 from gossipd.config.value_types import Setting
 from gossipd.core.swim.config import PROFILES
 from gossipd.ctl.cli.command_texts import GROUPS, TEXTS

@@ -17,12 +17,12 @@ from pwd import getpwnam
 import pytest
 
 from gossipd.check import command as checks
+from gossipd.config.daemon_settings import LogSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import LogSection
 from gossipd.daemon import app
-from gossipd.daemon.gossip.admission import STREAMS_MAX
 from gossipd.daemon.gossip.join import JOINS_MAX
 from gossipd.daemon.gossip.protocol_loops import SYNCS_MAX, TCP_PINGS_MAX
+from gossipd.daemon.gossip.stream_admission import STREAMS_MAX
 from gossipd.daemon.rpc.server import CLIENTS_MAX
 from gossipd.errors import ConfigError, GossipdError
 from gossipd.main import EXIT_CONFIG, main, run_daemon

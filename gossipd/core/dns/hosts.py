@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from gossipd.base.text import to_bytes
 from gossipd.core.addresses import pack_ip, plain_ip
-from gossipd.core.dns.messages import AAAA, A, Name, RecordBody, is_too_long
+from gossipd.core.dns.codec import AAAA, A, Name, RecordBody, is_too_long
 from gossipd.core.dns.ttl import ANSWER_TTL_S
 from gossipd.core.swim.table import Member
 from gossipd.model.rendering.panic_threshold import GONE

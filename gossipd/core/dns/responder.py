@@ -9,7 +9,7 @@ import struct
 from collections.abc import Iterator, Sequence
 from random import Random
 
-from gossipd.core.dns.messages import (
+from gossipd.core.dns.codec import (
     AAAA,
     ADDITIONAL,
     ANSWERS,

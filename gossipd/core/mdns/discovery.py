@@ -21,7 +21,7 @@ from math import inf
 from random import Random
 
 from gossipd.core.addresses import Address
-from gossipd.core.dns.messages import PTR, Question
+from gossipd.core.dns.codec import PTR, Question
 from gossipd.core.mdns.links import MDNS_PORT, Link
 from gossipd.core.mdns.messages import Packet, Record, decode, encode
 from gossipd.core.mdns.peers import Peers

@@ -16,7 +16,7 @@ from zlib import crc32
 
 from gossipd.base.text import to_bytes, to_text
 from gossipd.core.addresses import Address
-from gossipd.core.dns.messages import AAAA, ANY, LABEL_BYTES_MAX, PTR, SRV, TXT, A, Name, Question, lowercase
+from gossipd.core.dns.codec import AAAA, ANY, LABEL_BYTES_MAX, PTR, SRV, TXT, A, Name, Question, lowercase
 from gossipd.core.mdns.messages import Packet, Record, encode
 
 HOST_ADDRESSES_MAX = 8

@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 
 from gossipd.core.effects import Effect
+from gossipd.core.serf.broadcast_queues import Queues
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import Clocks, LamportClock
-from gossipd.core.serf.queues import Queues
 from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.snapshot import Snapshot
 from gossipd.core.swim.memberlist import Memberlist

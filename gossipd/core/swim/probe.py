@@ -37,7 +37,7 @@ class Probe:
     tcp_failure: ExchangeFailure | None = None  # The failure of the TCP ping, once it has ended with one.
     send_error: str = ""  # The reason why the ping could not leave this machine, or "".
     sign_of_life: bool = False  # True after a ping, a late ack or an uncounted refusal from the member's machine.
-    follows: tuple[int, ...] = ()  # For a follow-up (silence.py), the sequence numbers of the probes that led to it.
+    follows: tuple[int, ...] = ()  # For a follow-up (silent_machines.py), the sequence numbers of the earlier probes.
     follow_ups_counted: int = 0  # The number of those probes that count as follow-ups.
 
     @property

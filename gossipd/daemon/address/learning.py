@@ -30,7 +30,7 @@ from gossipd.daemon.address.advertise import ROUTED_MEMBERS_MAX, Advertised, may
 from gossipd.daemon.address.candidates import Drawback, lasting_candidate, ranked_candidates
 from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.gossip.confirmation import OUTGOING_TESTS, passed_any
+from gossipd.daemon.gossip.join_confirmation import OUTGOING_TESTS, passed_any
 from gossipd.daemon.net.contacts import Contact
 from gossipd.daemon.net.interfaces import own_hosts, route_source
 from gossipd.model.health.troubles import TroubleCause

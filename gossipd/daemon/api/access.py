@@ -8,7 +8,7 @@ from http import HTTPStatus
 import h11
 
 from gossipd.base.text import to_bytes, to_text
-from gossipd.config.sections import ApiSection
+from gossipd.config.daemon_settings import ApiSection
 from gossipd.core.api.requests import PUBLIC_ROUTES, Refusal, Request, parse_request, split_target
 from gossipd.model.loopback_host import LOOPBACK_HOST
 

@@ -15,10 +15,10 @@ import trio
 
 from gossipd.core.api.label_store import STORED_BYTES_MAX, LabelStore
 from gossipd.core.services.labels import LABELS_BYTES_MAX
-from gossipd.daemon.api.view import ApiView
+from gossipd.daemon.api.current_directory import ApiView
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import Fault
-from gossipd.daemon.readiness import RETURN_TIMEOUT_S
+from gossipd.daemon.member_list_readiness import RETURN_TIMEOUT_S
 from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
 from gossipd.daemon.state.write_faults import write_fault

@@ -16,15 +16,15 @@ from math import inf
 import h11
 import trio
 
-from gossipd.config.sections import ApiSection
+from gossipd.config.daemon_settings import ApiSection
 from gossipd.core.addresses import format_address
 from gossipd.core.api.answers import Body, chunk_of
 from gossipd.core.api.label_store import LabelStore
 from gossipd.core.api.requests import Refusal, Request
 from gossipd.daemon.api.access import admit
+from gossipd.daemon.api.current_directory import ApiView
 from gossipd.daemon.api.labels import LabelsFile, drop_unclaimed, poll_missing
-from gossipd.daemon.api.view import ApiView
-from gossipd.daemon.dns.view import CurrentZones
+from gossipd.daemon.dns.current_zones import CurrentZones
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.transport import accept_stream
 from gossipd.daemon.net.sockets import TcpListener, limit_buffers

@@ -15,7 +15,7 @@ import trio
 
 from gossipd.core.addresses import Address, format_address, is_loopback
 from gossipd.core.dns.responder import LOOPBACK_BYTES_MAX, NETWORK_BYTES_MAX, QUERY_BYTES_MAX, respond
-from gossipd.daemon.dns.view import CurrentZones
+from gossipd.daemon.dns.current_zones import CurrentZones
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.transport import accept_stream
 from gossipd.daemon.health.faults import Fault

@@ -1,10 +1,11 @@
 """Lets the members that fetch a blob from this node wait for their turn.
 
-A thousand members may fetch the body of one query. Their streams would exceed the limits in admission.py, which closes
-the slowest streams. A stream therefore leaves those limits once its request has been read, and waits here, where it
-takes nothing but a file descriptor. Its reply is built only when its turn has come.
+A thousand members may fetch the body of one query. Their streams would exceed the limits in stream_admission.py, which
+closes the slowest streams. A stream therefore leaves those limits once its request has been read, and waits here, where
+it takes nothing but a file descriptor. Its reply is built only when its turn has come.
 
-As in admission.py, one host gets at most half of the turns and of the places, so that it cannot lock the others out.
+As in stream_admission.py, one host gets at most half of the turns and of the places, so that it cannot lock the others
+out.
 """
 
 from __future__ import annotations

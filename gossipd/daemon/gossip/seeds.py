@@ -16,7 +16,7 @@ from random import Random
 
 import trio
 
-from gossipd.config.sections import JoinSection
+from gossipd.config.daemon_settings import JoinSection
 from gossipd.config.value_types import split_seed
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.serf.local_node import FAILURES_SHOWN

@@ -33,7 +33,8 @@ CLIENT_BUFFER_BYTES = 64 * 1024  # The kernel would let each buffer of a client'
 BACKLOG = 1024  # This many connections may wait to be accepted.
 FIRST_BYTE_WAIT_S = 3
 """The kernel holds a connection back until its first data arrives, at most for so long. When hundreds of members
-connect at once, those that are about to send their requests would otherwise displace each other (see admission.py)."""
+connect at once, those that are about to send their requests would otherwise displace each other
+(see stream_admission.py)."""
 SEGMENT_BYTES = 1220
 """The maximum TCP segment size of gossip streams, in both directions. With its headers, a segment fits into the 1280
 bytes that every IPv6 link carries. Larger segments would stall a stream on a path that silently drops them."""

@@ -8,7 +8,7 @@ from pwd import getpwuid
 
 import trio
 
-from gossipd.daemon.access import Permission, Permissions
+from gossipd.daemon.rpc_permissions import Permission, Permissions
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks
 from gossipd.errors import how_to_get_access

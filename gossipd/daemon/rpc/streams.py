@@ -7,13 +7,13 @@ from collections.abc import Callable
 from gossipd.core.effects import DEBUG, ERROR, INFO, WARNING
 from gossipd.core.event_filters import matches_event, parse_filters
 from gossipd.core.events import Event, QueryEvent
-from gossipd.daemon.access import Permission
 from gossipd.daemon.rpc.budget import Budget
 from gossipd.daemon.rpc.codec import encode, encode_reply
 from gossipd.daemon.rpc.connection import Commands, Connection, Shared, Stream
 from gossipd.daemon.rpc.identity import ClientIdentity
 from gossipd.daemon.rpc.notices import NoticeKind
 from gossipd.daemon.rpc.records import ToWallTime, query_body
+from gossipd.daemon.rpc_permissions import Permission
 from gossipd.errors import CommandError
 
 STREAMS_MAX = 16

@@ -11,7 +11,7 @@ from gossipd.core.services.recurrence import Recurrence
 from gossipd.core.services.troubles import Explanation, has_left, service_troubles
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog, services_of
 from gossipd.model.health.troubles import Trouble, TroubleCause
 from gossipd.model.services.catalog import Catalog, SimilarInstances

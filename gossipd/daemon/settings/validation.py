@@ -11,7 +11,7 @@ from gossipd.config.keyring import read_keyring
 from gossipd.config.schema import Config
 from gossipd.core.serf.tags import require_room
 from gossipd.core.wire.codec import META_MAX
-from gossipd.daemon.access import Permissions, UnknownAccountError, read_permissions
+from gossipd.daemon.rpc_permissions import Permissions, UnknownAccountError, read_permissions
 from gossipd.errors import CommandError, ConfigError
 from gossipd.model.health.troubles import first_few
 from gossipd.model.services.tags import announced_instances

@@ -37,7 +37,7 @@ def play_steps(fleet: Fleet, text: str) -> Counter[str]:
     # The daemon paces these rebuilds by their CPU time, which would make a run depend on the machine.
     with (
         patch("gossipd.daemon.services.catalog.thread_time", float),
-        patch("gossipd.daemon.dns.view.thread_time", float),
+        patch("gossipd.daemon.dns.current_zones.thread_time", float),
     ):
         for step in filter(str.strip, [*text.split(";"), "calm"]):
             fleet.apply(step)

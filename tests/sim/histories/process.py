@@ -7,19 +7,19 @@ from math import inf
 from types import SimpleNamespace
 
 from gossipd.client.records import Member
-from gossipd.config.sections import DnsSection
+from gossipd.config.daemon_settings import DnsSection
 from gossipd.core.addresses import unpack_ip
 from gossipd.core.api.directory import Directory
 from gossipd.core.api.doubts import Doubts
 from gossipd.core.api.label_store import LabelStore
 from gossipd.core.api.requests import Route, Selection
-from gossipd.core.dns.messages import SRV_FIELDS, A
+from gossipd.core.dns.codec import SRV_FIELDS, A
 from gossipd.core.dns.zones import Code
 from gossipd.core.serf.members.rejoin import AddressSource
 from gossipd.core.services.announcer import Announcer
 from gossipd.ctl.commands.render.selection import choose_members, keep_listed, providers_of, used_instances
-from gossipd.daemon.dns.view import CurrentZones
-from gossipd.daemon.readiness import RETURN_TIMEOUT_S, ViewReadiness
+from gossipd.daemon.dns.current_zones import CurrentZones
+from gossipd.daemon.member_list_readiness import RETURN_TIMEOUT_S, ViewReadiness
 from gossipd.daemon.rpc.records import member_record
 from gossipd.daemon.services.catalog import CurrentCatalog, services_of
 from gossipd.daemon.services.troubles import ServiceTroubles

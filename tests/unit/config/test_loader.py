@@ -2,9 +2,9 @@ from __future__ import annotations
 
 import pytest
 
+from gossipd.config.daemon_settings import SECTIONS
 from gossipd.config.loader import ERRORS_MAX, PARSED_FILES_MAX, config_files, find_line, handlers_in, load, merge
 from gossipd.config.schema import SETTINGS, Config
-from gossipd.config.sections import SECTIONS
 from gossipd.config.source import ConfigSource
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.swim.config import SwimConfig

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from gossipd.config.check_url import HTTP_BYTES_MAX
+from gossipd.config.daemon_settings import CHECK_COUNT_MAX, UNIT_BYTES_MAX
 from gossipd.config.loader import handlers_in, load
-from gossipd.config.sections import CHECK_COUNT_MAX, UNIT_BYTES_MAX
 from gossipd.config.services import Service
 from gossipd.core.services.labels import LABELS_BYTES_MAX, decode_labels
 from gossipd.daemon.settings.validation import validate

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from gossipd.config.daemon_settings import NodeSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import NodeSection
 from gossipd.config.tags_file import read_tags, restore_tags, tags_text
 from gossipd.errors import ConfigError
 

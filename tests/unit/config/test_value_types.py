@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossipd.config.daemon_settings import HANDLER_SETTINGS, SERVICE_SETTINGS
 from gossipd.config.schema import SETTINGS
-from gossipd.config.sections import HANDLER_SETTINGS, SERVICE_SETTINGS
 from gossipd.config.value_types import (
     AddressText,
     Boolean,

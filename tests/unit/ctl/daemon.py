@@ -13,7 +13,7 @@ from gossipd.core.commands import AnnounceRollingRun, Command, EndRollingRun, Se
 from gossipd.core.events import Event
 from gossipd.core.serf.tags import encode_tags
 from gossipd.daemon.engine import OnPartialResult, OnResult
-from gossipd.daemon.rpc.session import Session
+from gossipd.daemon.rpc.commands import Session
 from gossipd.model.services.tags import published_tags
 from tests.support.subsystems import a_session
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member

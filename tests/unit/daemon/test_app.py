@@ -19,10 +19,10 @@ import trio
 import trio.testing
 
 from gossipd.client.trio import Client, ClientError
+from gossipd.config.daemon_settings import LeaveSection, NetworkSection, NodeSection, RpcSection
 from gossipd.config.handlers import parse_handler_spec
 from gossipd.config.loader import load
 from gossipd.config.schema import Config
-from gossipd.config.sections import LeaveSection, NetworkSection, NodeSection, RpcSection
 from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource
 from gossipd.core.effects import NameLost

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import trio
 
+from gossipd.config.daemon_settings import JoinSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import JoinSection
 from gossipd.core.addresses import Address
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MemberEvent
 from gossipd.core.node import Node, NodeConfig

@@ -20,7 +20,7 @@ from gossipd.daemon.gossip import join
 from gossipd.daemon.handlers.dispatch.dispatcher import Executor
 from gossipd.daemon.log.notices import INTERNAL_ERROR_INTERVAL_S
 from gossipd.daemon.log.output import text_of
-from gossipd.daemon.rpc.session import COMMANDS, Session
+from gossipd.daemon.rpc.commands import COMMANDS, Session
 from gossipd.errors import CommandError
 from tests.support.commands import outcome_of
 from tests.support.virtual import in_real_time, in_virtual_time, until

@@ -13,8 +13,8 @@ import trio
 import trio.testing
 
 from gossipd.base.boot import suspended_s
+from gossipd.config.daemon_settings import DiscoverySection, EncryptionSection, JoinSection
 from gossipd.config.schema import Config, ExplicitValue
-from gossipd.config.sections import DiscoverySection, EncryptionSection, JoinSection
 from gossipd.config.source import SideFileSource
 from gossipd.core.addresses import Address
 from gossipd.core.commands import AdoptKey, Forget, Join, Leave

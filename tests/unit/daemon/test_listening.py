@@ -7,9 +7,9 @@ import os
 
 import pytest
 
+from gossipd.config.daemon_settings import DnsSection, NetworkSection
 from gossipd.config.loader import load
 from gossipd.config.schema import Config
-from gossipd.config.sections import DnsSection, NetworkSection
 from gossipd.config.source import ConfigSource
 from gossipd.daemon import listening
 from gossipd.daemon.net.sockets import BindError

@@ -11,8 +11,8 @@ import pytest
 import trio
 import trio.testing
 
+from gossipd.config.daemon_settings import LeaveSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import LeaveSection
 from gossipd.core.commands import Leave
 from gossipd.core.effects import Reply
 from gossipd.daemon.lifecycle import EXIT_ENDED, Lifecycle

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.render.environment import NEEDS_SERVICE, PLAIN_WORD, TemplateBug
+from gossipd.render.jinja_environment import NEEDS_SERVICE, PLAIN_WORD, TemplateBug
 from gossipd.render.managed_file import Rejected
 from gossipd.render.template import Reference, Template
 

@@ -87,7 +87,7 @@ class Silencer(Component):
             self._memberlist.push_pulls.start(member.address, False, lambda failure, now, out: None, now, out)
 
     def discard(self, *, keep_own: bool) -> None:
-        """Drop the silences from before this node entered a cluster (see adoption.py)."""
+        """Drop the silences from before this node entered a cluster (see key_adoption.py)."""
         self._silences.keep_only(self._own_ids if keep_own else ())
 
     def _send(self, silence: Silence, id: int, now: float, out: list[Effect]) -> None:

@@ -23,7 +23,7 @@ def run(arguments: Arguments) -> int:
     if arguments.flag("watch"):
         # An upgrade may replace the files while this runs, so load all that a later poll may need.
         import gossipd.ctl.commands.members.details
-        import gossipd.ctl.commands.members.view
+        import gossipd.ctl.commands.members.terminal_fitting
         import gossipd.ctl.member_names  # noqa: F401
         from gossipd.ctl.text.progress import exit_when_reader_closes
 
@@ -156,7 +156,7 @@ def _format_for_terminal(members: list[Member], arguments: Arguments, is_single:
         return format_fields(heading, rows[0], members[0], width)
     if 1 + len(rows) + PROMPT_ROWS <= height and table_width(heading, rows) <= width:
         return align(heading, rows, heading.index("STATUS"))
-    from gossipd.ctl.commands.members.view import MemberView
+    from gossipd.ctl.commands.members.terminal_fitting import MemberView
 
     is_filtered = arguments.words or arguments.values.keys() & {"status", "name", "tag", "failed"}
     view = MemberView(

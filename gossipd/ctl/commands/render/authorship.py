@@ -8,7 +8,7 @@ from contextlib import suppress
 from shlex import quote
 
 from gossipd.base.text import to_text
-from gossipd.ctl.commands.render.safeguard import MEMBERS_SUFFIX, Safeguard, read_members, servers_in
+from gossipd.ctl.commands.render.empty_result_guard import MEMBERS_SUFFIX, Safeguard, read_members, servers_in
 from gossipd.files.writer import PRIVATE_MODE, permissions_of, read_if_exists, recreate_file
 from gossipd.model.rendering.generated_files import (
     DEFAULT_MARKER,

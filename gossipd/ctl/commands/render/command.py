@@ -1,8 +1,8 @@
 """`gossipctl render`: generates a file from a template and the current member list.
 
 `selection.py` selects the members, `rejections.py` finds those that the template or the --check command rejects, and
-`safeguard.py` refuses a text that has lost all its servers. In `gossipd/render/`, `template.py` renders the text,
-`block.py` fits it between the administrator's own lines, and `managed_file.py` replaces the file safely.
+`empty_result_guard.py` refuses a text that has lost all its servers. In `gossipd/render/`, `template.py` renders the
+text, `block.py` fits it between the administrator's own lines, and `managed_file.py` replaces the file safely.
 `authorship.py` records who wrote which part of the file.
 """
 
@@ -37,10 +37,10 @@ except ImportError:
     raise CommandFailed(Exit.ERROR, "render needs Jinja2:", jinja2_install_command()) from None
 else:
     from gossipd.ctl.commands.render.authorship import Authorship
+    from gossipd.ctl.commands.render.empty_result_guard import Safeguard
     from gossipd.ctl.commands.render.rejections import render_without_rejected, without, without_bad_values
-    from gossipd.ctl.commands.render.safeguard import Safeguard
     from gossipd.ctl.commands.render.selection import record_failures, select_members
-    from gossipd.render.environment import Record, TemplateBug
+    from gossipd.render.jinja_environment import Record, TemplateBug
     from gossipd.render.template import Template
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container
 from contextlib import suppress
 
-from gossipd.render.environment import LimitExceeded, Record, TemplateBug
+from gossipd.render.jinja_environment import LimitExceeded, Record, TemplateBug
 from gossipd.render.managed_file import CheckFailed
 from gossipd.render.template import BadValues
 

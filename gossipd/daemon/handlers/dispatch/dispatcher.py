@@ -1,11 +1,11 @@
 """Matches events to handlers, queues their runs, and turns the results into responses to queries.
 
 This is the entry point of the package. ordering.py decides when a queued run may start, executor.py runs and logs it,
-and a launcher (launcher.py) starts the process. `members` handlers do not run once for each event; see reconciler.py.
-The settings of a handler, including its default timeout, are in config/handlers.py. faults.py decides when a handler
-is a fault. Events for handlers with `once` pass through standby.py first, and jobs.py follows their runs.
-alerter.py runs `trouble` handlers.
-launch/cancel.py describes how a running command is cancelled, and user_runs.py what survives a restart.
+and a launcher (launcher.py) starts the process. `members` handlers do not run once for each event; see
+members_reconciler.py. The settings of a handler, including its default timeout, are in config/handlers.py. faults.py
+decides when a handler is a fault. Events for handlers with `once` pass through once_standby.py first, and jobs.py
+follows their runs. alerter.py runs `trouble` handlers. launch/cancel.py describes how a running command is cancelled,
+and user_event_runs.py what survives a restart.
 """
 
 from __future__ import annotations
@@ -40,9 +40,9 @@ from gossipd.daemon.handlers.dispatch.alerter import Alerters, AlertSources
 from gossipd.daemon.handlers.dispatch.executor import Executor, RecordStart, SaveSnapshot
 from gossipd.daemon.handlers.dispatch.file_watcher import FileWatcher
 from gossipd.daemon.handlers.dispatch.jobs import Job, Jobs
-from gossipd.daemon.handlers.dispatch.reconciler import Reconciler
-from gossipd.daemon.handlers.dispatch.standby import Standby
-from gossipd.daemon.handlers.dispatch.user_runs import UserRuns
+from gossipd.daemon.handlers.dispatch.members_reconciler import Reconciler
+from gossipd.daemon.handlers.dispatch.once_standby import Standby
+from gossipd.daemon.handlers.dispatch.user_event_runs import UserRuns
 from gossipd.daemon.handlers.launch.environment import has_safe_name
 from gossipd.daemon.handlers.launch.launcher import Launcher
 from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX, NAMES_LOGGED, abbreviate, describe_run
@@ -57,7 +57,7 @@ from gossipd.daemon.handlers.launch.results import (
 )
 from gossipd.daemon.handlers.signatures.claim import signed_counterparts
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.tasks import Tasks, open_tasks
 from gossipd.errors import CommandError
 from gossipd.model.commands.live_output import Piece, PieceRequest

@@ -9,8 +9,8 @@ These are normal, and are not faults:
 * Any outcome of a command that was sent with `gossipctl exec`.
 * A script that takes long, unless work piles up behind it. A script that has succeeded may take twice as long again.
 
-A single failure of a `members` handler is a fault, because its file no longer matches the members. reconciler.py knows
-the other reasons for which such a file can be out of date.
+A single failure of a `members` handler is a fault, because its file no longer matches the members.
+members_reconciler.py knows the other reasons for which such a file can be out of date.
 
 Other members see the reasons, so these name a handler by its number and its events. Only the advice has the script.
 """

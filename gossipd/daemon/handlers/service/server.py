@@ -22,7 +22,6 @@ import trio
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import CHECK, QUERY
 from gossipd.core.guard import Guard
-from gossipd.daemon.access import peer_credentials
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX, abbreviate
 from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, RunOrder
@@ -51,6 +50,7 @@ from gossipd.daemon.handlers.service.protocol import (
 from gossipd.daemon.handlers.signatures.claim import REFUSAL_LOG_INTERVAL_S, CannotVerify, Claim, Refused
 from gossipd.daemon.log import output as logs
 from gossipd.daemon.log.throttle import Throttle
+from gossipd.daemon.rpc_permissions import peer_credentials
 from gossipd.daemon.system.systemd import Notifier
 from gossipd.daemon.system.threads import in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks

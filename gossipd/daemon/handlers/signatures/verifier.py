@@ -1,9 +1,9 @@
 """Decides, just before a script starts, whether a signer has allowed this run: on this machine, now, and once.
 
-model/signatures/statement.py has the format of a signature, and conditions.py compares its statement with the query.
-All cryptography is done by ssh-keygen, and the statement is parsed only after ssh-keygen has accepted it. The steps
-that cost least come first, and queries are verified one at a time in the order of their arrival, because any member can
-send them. The daemon imports this module only if it starts the scripts of handlers with `signers` itself.
+model/signatures/statement.py has the format of a signature, and expiry_and_scope.py compares its statement with the
+query. All cryptography is done by ssh-keygen, and the statement is parsed only after ssh-keygen has accepted it. The
+steps that cost least come first, and queries are verified one at a time in the order of their arrival, because any
+member can send them. The daemon imports this module only if it starts the scripts of handlers with `signers` itself.
 
 A signature may offer several identities of its key (model/signatures/ssh_signatures.py). The first one that any handler
 for the query accepts counts for all of them, so that a command does not run once for each identity, as different users.
@@ -29,7 +29,7 @@ from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.service.lookup import verify_owner
 from gossipd.daemon.handlers.signatures.certificates import certified_signers
 from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
-from gossipd.daemon.handlers.signatures.conditions import verify_statement
+from gossipd.daemon.handlers.signatures.expiry_and_scope import verify_statement
 from gossipd.daemon.handlers.signatures.revocations import read_revocations, revocations_path
 from gossipd.daemon.handlers.signatures.signers_file import Signer, SignersFile, read_signers
 from gossipd.daemon.handlers.signatures.used_signatures import UsedSignatures

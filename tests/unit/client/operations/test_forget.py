@@ -32,7 +32,7 @@ from gossipd.client.operations.forget import (
     select_by_name,
 )
 from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome
-from gossipd.daemon.rpc import session
+from gossipd.daemon.rpc import commands
 from tests.unit.daemon.rpc.fakes import a_member
 
 HOUR_S = 3600.0
@@ -89,24 +89,24 @@ def test_the_view_has_listed_unlisted_and_missing_members(connect, backend):
 @pytest.mark.parametrize("unsupported", [[], ["failure-ages"]])
 def test_the_view_says_for_how_long_the_node_has_been_isolated(connect, backend, monkeypatch, unsupported):
     for command in unsupported:
-        monkeypatch.delitem(session.COMMANDS, command)
+        monkeypatch.delitem(commands.COMMANDS, command)
     backend.troubles.append(a_trouble("isolated", [], backend.wall(470.0)))
     assert read_view(connect).isolated_s == 30.0
 
 
 def test_the_ages_of_an_earlier_daemon_come_from_its_members_and_troubles(connect, backend, monkeypatch):
-    monkeypatch.delitem(session.COMMANDS, "failure-ages")
+    monkeypatch.delitem(commands.COMMANDS, "failure-ages")
     backend.troubles.append(a_trouble("missing", ["db1", "db2"], 0.0))
     view = read_view(connect)
     assert (view.failed_s, view.forgets_many) == ({"web1": 400.0, "old": None, "db1": None, "db2": None}, False)
-    monkeypatch.delitem(session.COMMANDS, "health")
+    monkeypatch.delitem(commands.COMMANDS, "health")
     assert read_view(connect).failed_s == {"web1": 400.0}
     assert read_view(partial(connect, own_view=False)).failed_s == {"web1": None}
 
 
 @pytest.mark.parametrize("status", ["leaving", "left"])
 def test_only_failed_members_of_an_earlier_daemon_have_an_age(connect, backend, monkeypatch, status):
-    monkeypatch.delitem(session.COMMANDS, "failure-ages")
+    monkeypatch.delitem(commands.COMMANDS, "failure-ages")
     backend.member_list[1] = a_member("beta", 12, status)
     assert read_view(connect).failed_s.keys() == {"web1", "old"}
 

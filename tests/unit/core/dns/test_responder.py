@@ -11,7 +11,7 @@ import dns.flags
 import dns.message
 import pytest
 
-from gossipd.core.dns.messages import MESSAGE_BYTES_MAX
+from gossipd.core.dns.codec import MESSAGE_BYTES_MAX
 from gossipd.core.dns.responder import (
     LOOPBACK_BYTES_MAX,
     NETWORK_BYTES_MAX,

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipd.core.dns.messages import ANY, PTR, SRV, TXT, A, Question
+from gossipd.core.dns.codec import ANY, PTR, SRV, TXT, A, Question
 from gossipd.core.mdns import discovery
 from gossipd.core.mdns.discovery import SHARED_QUERY_PAUSE_S, PeersFound, SendQuery, SendResponse
 from gossipd.core.mdns.messages import Packet, Record, encode

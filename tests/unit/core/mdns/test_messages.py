@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipd.core.dns.messages import AAAA, ANY, PTR, SRV, TXT, A, Question
+from gossipd.core.dns.codec import AAAA, ANY, PTR, SRV, TXT, A, Question
 from gossipd.core.mdns.messages import ENTRIES_MAX, PACKET_BYTES_MAX, Packet, Record, decode, encode
 from gossipd.errors import WireError
 from tests.support.paths import ROOT

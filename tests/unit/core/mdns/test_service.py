@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from gossipd.core.dns.messages import AAAA, ANY, PTR, SRV, TXT, A, Question
+from gossipd.core.dns.codec import AAAA, ANY, PTR, SRV, TXT, A, Question
 from gossipd.core.mdns.messages import Packet, decode, encode
 from gossipd.core.mdns.service import SERVICES, ServiceRecords, service_name
 

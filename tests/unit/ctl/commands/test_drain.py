@@ -11,7 +11,7 @@ from gossipd.client.operations import drain as operation
 from gossipd.core.commands import SetTags
 from gossipd.core.serf.local_node import TAGS_NOT_SENT
 from gossipd.ctl.commands import drain as command
-from gossipd.daemon.access import Permission
+from gossipd.daemon.rpc_permissions import Permission
 from tests.support.screens import assert_screen
 from tests.unit.client.operations.drained_node import SERVICES, Clock, add_peer, change
 from tests.unit.ctl.commands.progress_messages import record_progress

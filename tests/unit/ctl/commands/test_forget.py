@@ -11,7 +11,7 @@ from gossipd.client.blocking import Client, ClientError, TimedOut
 from gossipd.client.operations import forget as operation
 from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome
 from gossipd.ctl.commands import forget as command
-from gossipd.daemon.rpc import session
+from gossipd.daemon.rpc import commands
 from tests.support.screens import assert_screen
 from tests.unit.ctl.commands.progress_messages import record_progress
 from tests.unit.daemon.rpc.fakes import a_member
@@ -133,12 +133,12 @@ def test_screen_of_a_node_that_may_be_cut_off(transcript, backend):
 
 def test_screen_with_an_earlier_daemon_and_a_serf_agent(transcript, backend, monkeypatch):
     for unsupported in ("forget-many", "failure-ages"):
-        monkeypatch.delitem(session.COMMANDS, unsupported)
+        monkeypatch.delitem(commands.COMMANDS, unsupported)
     backend.results[Forget] = ForgetOutcome(["alpha"], ["beta"]), ""
     text = transcript("forget --failed-for 30m")
     for unsupported in ("forget", "health"):
-        monkeypatch.delitem(session.COMMANDS, unsupported)
-    monkeypatch.setattr(session, "OWN_VIEW", "not this daemon's")
+        monkeypatch.delitem(commands.COMMANDS, unsupported)
+    monkeypatch.setattr(commands, "OWN_VIEW", "not this daemon's")
     text += transcript("forget web1", "forget web[1-2]", "forget web[1-2] --dry-run", "forget --failed-for 1h")
     assert_screen("forget/earlier-daemons", text)
 

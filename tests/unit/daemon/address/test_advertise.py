@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from gossipd.config.daemon_settings import NetworkSection, NodeSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import NetworkSection, NodeSection
 from gossipd.daemon.address import advertise
 from gossipd.daemon.address.advertise import (
     advertised_address,

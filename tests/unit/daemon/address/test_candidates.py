@@ -6,8 +6,8 @@ from ipaddress import ip_interface
 
 import pytest
 
+from gossipd.config.daemon_settings import NetworkSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import NetworkSection
 from gossipd.daemon.address import advertise
 from gossipd.daemon.address.advertise import ROUTED_MEMBERS_MAX, Advertised, advertised_address, resumed_address
 from gossipd.daemon.address.candidates import Drawback, lasting_candidate, ranked_candidates

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from gossipd.config.daemon_settings import NetworkSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import NetworkSection
 from gossipd.core.addresses import pack_ip
 from gossipd.core.commands import CheckPaths, Command, Join, PathResult, PathTest
 from gossipd.core.effects import Reply

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from gossipd.config.daemon_settings import NetworkSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import NetworkSection
 from gossipd.core.guard import Guard
 from gossipd.daemon.address import watcher as watcher_module
 from gossipd.daemon.address.advertise import Advertised

@@ -9,12 +9,12 @@ from unittest.mock import patch
 
 import trio
 
-from gossipd.config.sections import ApiSection, DnsSection
+from gossipd.config.daemon_settings import ApiSection, DnsSection
 from gossipd.core.serf.blobs.blobs import FetchFailure
 from gossipd.core.serf.blobs.references import reference_to
 from gossipd.core.services.labels import ServiceLabels, encode_labels, tag_for
 from gossipd.daemon.api.server import run_api
-from gossipd.daemon.dns.view import CurrentZones
+from gossipd.daemon.dns.current_zones import CurrentZones
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.lifecycle import Lifecycle
 from tests.support.members import build_member
@@ -125,7 +125,7 @@ async def running(*members, served=(), not_ready="", snapshot="", **settings):
     with (
         trio.fail_after(5000),
         patch("gossipd.daemon.api.labels.in_thread", call_without_thread),
-        patch("gossipd.daemon.dns.view.thread_time", float),
+        patch("gossipd.daemon.dns.current_zones.thread_time", float),
         patch("gossipd.daemon.services.catalog.thread_time", float),
     ):
         async with trio.open_nursery() as nursery:

@@ -9,9 +9,9 @@ import pytest
 import trio
 
 from gossipd.core.api.requests import PARAMETERS_MAX
-from gossipd.daemon.api.view import BODIES_MAX
-from gossipd.daemon.dns.view import HOLD_S
-from gossipd.daemon.readiness import RETURN_TIMEOUT_S
+from gossipd.daemon.api.current_directory import BODIES_MAX
+from gossipd.daemon.dns.current_zones import HOLD_S
+from gossipd.daemon.member_list_readiness import RETURN_TIMEOUT_S
 from gossipd.model.members.stops import Stop, StopKind
 from tests.support.name_server import look_up, provider, summary
 from tests.support.slow import sized

@@ -16,7 +16,7 @@ from gossipd.core.serf.blobs.references import reference_to
 from gossipd.core.services.labels import FETCHES_MAX, LABELS_BYTES_MAX, decode_labels, tag_for
 from gossipd.core.wire.codec import pack
 from gossipd.daemon.api.labels import MISSING_GRACE_S, SAVE_PAUSE_S
-from gossipd.daemon.readiness import RETURN_TIMEOUT_S
+from gossipd.daemon.member_list_readiness import RETURN_TIMEOUT_S
 from gossipd.daemon.state.tags_recovery import recover_tags
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.api.fakes import WEB, blob_of, read_response, request, running, web

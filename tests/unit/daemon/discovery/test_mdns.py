@@ -14,8 +14,8 @@ import pytest
 import trio
 
 from gossipd.client.blocking import Client
+from gossipd.config.daemon_settings import DiscoverySection, NetworkSection, NodeSection, RpcSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import DiscoverySection, NetworkSection, NodeSection, RpcSection
 from gossipd.core.mdns.links import Link
 from gossipd.core.mdns.messages import decode, encode
 from gossipd.core.mdns.service import ServiceRecords

@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from gossipd.config.sections import DiscoverySection
+from gossipd.config.daemon_settings import DiscoverySection
 from gossipd.core.guard import Guard
 from gossipd.daemon.discovery import mdns, supervisor
 from gossipd.daemon.discovery.links import Link

@@ -9,12 +9,12 @@ from random import Random
 import pytest
 import trio
 
-from gossipd.config.sections import DnsSection
+from gossipd.config.daemon_settings import DnsSection
 from gossipd.core.addresses import pack_ip
 from gossipd.core.dns.responder import PLAIN_BYTES_MAX, respond
 from gossipd.core.dns.zones import OUTDATED_MAX
 from gossipd.core.serf.tags import SERVICES_CACHE_SIZE, decode_services, encode_tags
-from gossipd.daemon.dns import view
+from gossipd.daemon.dns import current_zones
 from gossipd.daemon.services import catalog
 from gossipd.daemon.services.catalog import CHANGES_MAX, REBUILD_SHARE, services_of
 from gossipd.daemon.services.troubles import ServiceTroubles
@@ -34,12 +34,12 @@ NODES = ["a", "b.x", "e", "x", "addr", *(f"{port}{pack_ip(host).hex()}.addr" for
 
 @pytest.fixture(autouse=True)
 def free_updates(monkeypatch):
-    monkeypatch.setattr(view, "thread_time", float)
+    monkeypatch.setattr(current_zones, "thread_time", float)
     monkeypatch.setattr(catalog, "thread_time", float)
 
 
 def current(cluster, **settings):
-    return view.CurrentZones(cluster, cluster.catalog, cluster, DnsSection(**settings))
+    return current_zones.CurrentZones(cluster, cluster.catalog, cluster, DnsSection(**settings))
 
 
 def random_member(rng, name, now):
@@ -191,7 +191,7 @@ def test_the_services_of_a_large_cluster_are_decoded_once_and_shared():
 async def test_an_update_by_another_reader_is_not_served_without_the_doubts_that_came_with_it(monkeypatch):
     cluster = Cluster(*providers(1))
     zones = current(cluster)
-    monkeypatch.setattr(view, "thread_time", iter(range(100)).__next__)
+    monkeypatch.setattr(current_zones, "thread_time", iter(range(100)).__next__)
     assert summary(look_up(zones.get())) == ("NOERROR", "10.0.0.1")
     cluster.not_ready = "a member responds again"
     cluster.add(provider("web0", "10.0.0.1", ""))

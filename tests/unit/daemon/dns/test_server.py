@@ -8,9 +8,10 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.config.sections import DnsSection
+from gossipd.config.daemon_settings import DnsSection
 from gossipd.core.dns.responder import NETWORK_BYTES_MAX, QUERY_BYTES_MAX, respond
 from gossipd.daemon.dns import server
+from gossipd.daemon.dns.current_zones import HOLD_S, CurrentZones
 from gossipd.daemon.dns.server import (
     ADDRESS_GRACE_S,
     BACKLOG_S,
@@ -20,7 +21,6 @@ from gossipd.daemon.dns.server import (
     TURN_S,
     run_dns,
 )
-from gossipd.daemon.dns.view import HOLD_S, CurrentZones
 from gossipd.model.health.troubles import TroubleCause
 from tests.support.memory import MemoryNetwork
 from tests.support.name_server import framed, parse, providers, query, summary

@@ -12,8 +12,8 @@ from gossipd.core.serf.blobs.blobs import FETCH
 from gossipd.core.serf.blobs.references import BLOB_BYTES_MAX, reference_to
 from gossipd.core.wire.stream import encode_user
 from gossipd.daemon.gossip import fetch_queue
-from gossipd.daemon.gossip.admission import STREAMS_MAX
 from gossipd.daemon.gossip.fetch_queue import FETCHES_MAX, REPLY_BYTES_MIN, SERVED_BYTES_MAX, FetchQueue
+from gossipd.daemon.gossip.stream_admission import STREAMS_MAX
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.gossip.test_transport import PING, TIMEOUT_S, Host, a_host, read_to_end
 

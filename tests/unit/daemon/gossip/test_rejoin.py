@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import trio
 
+from gossipd.config.daemon_settings import DiscoverySection
 from gossipd.config.schema import Config
-from gossipd.config.sections import DiscoverySection
 from gossipd.core.addresses import Address
 from gossipd.core.mdns.links import Link
 from gossipd.core.serf.restored_state import RestoredState

@@ -16,7 +16,7 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.config.sections import JoinSection
+from gossipd.config.daemon_settings import JoinSection
 from gossipd.config.source import TEXT_BYTES_MAX
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.members.rejoin import QUIET_ATTEMPTS

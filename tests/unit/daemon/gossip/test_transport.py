@@ -19,8 +19,8 @@ from gossipd.core.wire.messages import Ping
 from gossipd.core.wire.packet import wrap_compressed
 from gossipd.core.wire.stream import encode_push_pull
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.gossip import admission as guests
-from gossipd.daemon.gossip.admission import STREAMS_MAX, STREAMS_PER_SOURCE_MAX
+from gossipd.daemon.gossip import stream_admission as guests
+from gossipd.daemon.gossip.stream_admission import STREAMS_MAX, STREAMS_PER_SOURCE_MAX
 from gossipd.daemon.gossip.transport import (
     ACCEPT_PAUSE_S,
     CLIENTS_FIRST_S,

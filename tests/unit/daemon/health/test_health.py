@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from gossipd.config.daemon_settings import DiscoverySection
 from gossipd.config.schema import Config
-from gossipd.config.sections import DiscoverySection
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.guard import Guard
 from gossipd.daemon.address.watcher import AddressWatcher

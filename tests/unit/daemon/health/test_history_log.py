@@ -14,7 +14,7 @@ from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.tags import encode_map
 from gossipd.daemon.health import history_log
 from gossipd.daemon.log.member_events import NewsFilter, log_member_event
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.services.troubles import ServiceTroubles
 from tests.support.members import build_member

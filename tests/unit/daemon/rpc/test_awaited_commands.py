@@ -54,7 +54,7 @@ async def broken(*arguments):
             {},
         ),
         ("join", {"Existing": ["127.0.0.2"]}, "gossip.join.resolve_all", {"Num": 0}),
-        ("check", {"Names": ["n2"]}, "services.ports.PortTests._add_ports", {}),
+        ("check", {"Names": ["n2"]}, "services.port_reachability.PortTests._add_ports", {}),
         ("event", EVENT, "state.snapshot.SnapshotWriter.save", None),
         (
             "outputs",
@@ -74,7 +74,7 @@ async def test_a_bug_fails_its_request_and_leaves_the_connection_usable(
 ):
     monkeypatch.setattr(f"gossipd.daemon.{part}", broken)
     monkeypatch.setattr("gossipd.core.node.Node.has_unsent_events", True)
-    monkeypatch.setattr("gossipd.daemon.rpc.session.decode_piece_request", lambda reference: reference)
+    monkeypatch.setattr("gossipd.daemon.rpc.commands.decode_piece_request", lambda reference: reference)
     async with serving(tmp_path) as (server, connect):
         caller = await connect()
         assert await caller.ask(command, body) == {"Error": "internal error", "Seq": 1}
@@ -85,7 +85,7 @@ async def test_a_bug_fails_its_request_and_leaves_the_connection_usable(
 
 @in_virtual_time
 async def test_a_bug_at_the_end_of_a_query_closes_the_connection(tmp_path, monkeypatch):
-    monkeypatch.setattr("gossipd.daemon.rpc.session.done_body", lambda outcome: 1 / 0)
+    monkeypatch.setattr("gossipd.daemon.rpc.commands.done_body", lambda outcome: 1 / 0)
     async with serving(tmp_path) as (_, connect):
         caller = await connect()
         await caller.ask("query", {"Name": "load"})

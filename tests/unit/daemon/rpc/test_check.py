@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gossipd.core.commands import CheckPaths, PathResult, PathTest
-from gossipd.daemon.rpc.session import CHECK_NAMES_MAX
+from gossipd.daemon.rpc.commands import CHECK_NAMES_MAX
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend
 
 CHECK = {"Command": "check", "Seq": 1}

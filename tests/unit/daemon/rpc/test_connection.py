@@ -1,4 +1,4 @@
-"""The exact limits on a connection's memory and time, and what a bug does to it. test_session.py has the commands."""
+"""The exact limits on a connection's memory and time, and what a bug does to it. test_commands.py has the commands."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from msgpack import packb
 
 from gossipd.core.events import QueryEvent, UserEvent
 from gossipd.core.guard import Guard
-from gossipd.daemon.access import Permission
 from gossipd.daemon.rpc import connection, streams
 from gossipd.daemon.rpc.budget import BURST_S, SLICE_S, Budget
 from gossipd.daemon.rpc.connection import INPUT_BYTES_HIGH, LARGE_BUFFER_BYTES, UNAUTHENTICATED_BYTES_MAX
+from gossipd.daemon.rpc_permissions import Permission
 from gossipd.daemon.slices import MEMBERS_PER_SLICE
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend, a_member, a_shared
 

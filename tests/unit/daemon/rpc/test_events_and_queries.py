@@ -16,8 +16,8 @@ from gossipd.core.commands import (
 )
 from gossipd.core.effects import DEBUG, ERROR, INFO, WARNING
 from gossipd.core.events import QueryEvent
+from gossipd.daemon.rpc.commands import QUERIES_MAX
 from gossipd.daemon.rpc.connection import RECORDS_MAX
-from gossipd.daemon.rpc.session import QUERIES_MAX
 from gossipd.daemon.rpc.streams import PENDING_QUERIES_MAX
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend
 

@@ -11,10 +11,10 @@ from msgpack import packb
 
 from gossipd.core.commands import QueryOutcome
 from gossipd.core.events import QueryEvent, UserEvent
-from gossipd.daemon.access import Permission
 from gossipd.daemon.rpc import connection
+from gossipd.daemon.rpc.commands import COMMANDS
 from gossipd.daemon.rpc.connection import INPUT_BYTES_MAX
-from gossipd.daemon.rpc.session import COMMANDS
+from gossipd.daemon.rpc_permissions import Permission
 from tests.unit.daemon.rpc.fakes import Client, FakeBackend, a_shared
 
 VALUES = st.recursive(

@@ -12,10 +12,10 @@ import pytest
 import trio
 import trio.testing
 
-from gossipd.daemon.access import PeerCredentials, Permissions
 from gossipd.daemon.rpc import server as server_module
 from gossipd.daemon.rpc.connection import UNAUTHENTICATED_BYTES_MAX
 from gossipd.daemon.rpc.listeners import bind_rpc_tcp
+from gossipd.daemon.rpc_permissions import PeerCredentials, Permissions
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.rpc.test_server import Caller, a_daemon, advance, with_unix_sockets
 

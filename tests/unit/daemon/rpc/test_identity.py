@@ -10,9 +10,9 @@ import trio
 import trio.testing
 
 from gossipd.core.guard import Guard
-from gossipd.daemon.access import PeerCredentials, Permission, Permissions
 from gossipd.daemon.rpc import identity, server
 from gossipd.daemon.rpc.identity import LOOKUP_KEPT_S, LOOKUP_WAIT_S, LOOKUPS_MAX, UserNames
+from gossipd.daemon.rpc_permissions import PeerCredentials, Permission, Permissions
 from gossipd.daemon.tasks import open_tasks
 from gossipd.errors import how_to_get_access
 from tests.support.virtual import in_real_time, in_virtual_time

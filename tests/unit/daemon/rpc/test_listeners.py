@@ -11,9 +11,9 @@ import pytest
 import trio
 
 from gossipd.core.effects import DEBUG
-from gossipd.daemon.access import Permission, Permissions
 from gossipd.daemon.rpc import listeners
 from gossipd.daemon.rpc.listeners import bind_rpc_tcp, bind_rpc_unix, rpc_socket_path
+from gossipd.daemon.rpc_permissions import Permission, Permissions
 from gossipd.daemon.system import systemd
 from gossipd.errors import GossipdError
 from tests.support.require import need

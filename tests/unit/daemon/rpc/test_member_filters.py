@@ -1,4 +1,4 @@
-"""The limits of a filter, and suspect members. test_session.py covers the expressions, through requests."""
+"""The limits of a filter, and suspect members. test_commands.py covers the expressions, through requests."""
 
 from __future__ import annotations
 

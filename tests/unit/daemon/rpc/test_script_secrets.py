@@ -8,7 +8,7 @@ import pytest
 
 from gossipd.client.trio import Client, ClientError
 from gossipd.config.loader import load
-from gossipd.daemon.access import Permission, Permissions
+from gossipd.daemon.rpc_permissions import Permission, Permissions
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.test_app import a_config, running
 

@@ -20,7 +20,6 @@ import trio.testing
 
 from gossipd.core.effects import Emit, Reply
 from gossipd.core.events import MEMBER_JOIN, MemberEvent, QueryEvent
-from gossipd.daemon.access import PeerCredentials, Permission, Permissions
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import ACCEPT_GRACE_S, QUIET_MIN_S
 from gossipd.daemon.lifecycle import Lifecycle
@@ -38,6 +37,7 @@ from gossipd.daemon.rpc.server import (
     RpcServer,
     run_rpc,
 )
+from gossipd.daemon.rpc_permissions import PeerCredentials, Permission, Permissions
 from gossipd.daemon.tasks import Tasks
 from tests.support.fakenode import FakeNode
 from tests.support.memory import MemoryNetwork

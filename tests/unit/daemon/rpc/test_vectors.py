@@ -25,7 +25,7 @@ from gossipd.core.commands import (
 from gossipd.core.events import Event, MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.coordinates import Coordinate
 from gossipd.core.swim.table import Member
-from gossipd.daemon.rpc.session import COMMANDS
+from gossipd.daemon.rpc.commands import COMMANDS
 from gossipd.errors import CommandError
 from tests.support.members import build_member
 from tests.support.paths import ROOT

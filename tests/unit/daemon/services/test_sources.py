@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from gossipd.config.daemon_settings import SourcesSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import SourcesSection
 from gossipd.config.service_lists import INSTANCES_MAX, PROBLEMS_MAX, TEXT_LENGTH_MAX, read_list
 from gossipd.config.services import Service
 from gossipd.core.commands import SetTags

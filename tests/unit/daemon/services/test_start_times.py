@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from gossipd.core.events import MEMBER_JOIN, MEMBER_UPDATE, MemberEvent
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.services.catalog import services_of
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.model.services.catalog import Catalog

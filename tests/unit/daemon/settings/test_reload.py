@@ -20,10 +20,10 @@ from gossipd.config.schema import NEEDS_RESTART, SETTINGS
 from gossipd.config.source import ConfigSource
 from gossipd.core.effects import NameLost
 from gossipd.daemon import app
-from gossipd.daemon.access import PeerCredentials
 from gossipd.daemon.frontend import Frontend
 from gossipd.daemon.rpc import server
 from gossipd.daemon.rpc.backend import Backend
+from gossipd.daemon.rpc_permissions import PeerCredentials
 from gossipd.daemon.settings.warnings import read_settings
 from tests.support.virtual import in_real_time, until
 from tests.unit.daemon.rpc.fakes import NoLog

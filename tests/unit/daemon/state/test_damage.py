@@ -6,8 +6,8 @@ from contextlib import closing
 
 import pytest
 
+from gossipd.config.daemon_settings import NodeSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import NodeSection
 from gossipd.daemon.state.files import LockedFile
 from gossipd.daemon.state.snapshot import read_snapshot
 from gossipd.daemon.state.store import StateStore

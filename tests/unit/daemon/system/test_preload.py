@@ -21,10 +21,10 @@ ALLOWED_LATE_IMPORTS = {
     ("gossipd.__main__", "gossipd.serfcli.main"),
     ("gossipd.daemon.app", "gossipd.daemon.api.server"),
     ("gossipd.daemon.app", "gossipd.daemon.dns.server"),
-    ("gossipd.daemon.app", "gossipd.daemon.dns.view"),
+    ("gossipd.daemon.app", "gossipd.daemon.dns.current_zones"),
     ("gossipd.main", "gossipd.check.command"),
     ("gossipd.daemon.system.systemd", "sdnotify"),
-    ("gossipd.check.templates", "gossipd.render.environment"),
+    ("gossipd.check.templates", "gossipd.render.jinja_environment"),
     ("gossipd.check.templates", "gossipd.render.template"),
     ("gossipd.serfcli.agent.main", "gossipd.serfcli.agent.frontend"),
     # These are imported in a thread, and only if they are configured.
@@ -56,7 +56,7 @@ def test_what_functions_import_is_loaded_before_it_is_needed():
     loaded = at_start | set(CRYPTOGRAPHY_MODULES)
     assert {entry for entry in imported_in_functions() if entry[1] not in loaded} == ALLOWED_LATE_IMPORTS
     assert {"encodings.idna", "unicodedata", "binascii"} <= at_start  # The standard library imports these on demand.
-    assert not {"cryptography", "dns", "gossipd.daemon.discovery.mdns", "gossipd.core.dns.messages"} & at_start
+    assert not {"cryptography", "dns", "gossipd.daemon.discovery.mdns", "gossipd.core.dns.codec"} & at_start
     assert "gossipd.daemon.handlers.signatures.verifier" not in at_start
 
 

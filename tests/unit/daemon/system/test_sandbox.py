@@ -6,9 +6,9 @@ import re
 
 import pytest
 
+from gossipd.config.daemon_settings import EncryptionSection, JoinSection, NodeSection, RpcSection, SnapshotSection
 from gossipd.config.loader import merge
 from gossipd.config.schema import Config
-from gossipd.config.sections import EncryptionSection, JoinSection, NodeSection, RpcSection, SnapshotSection
 from gossipd.config.source import ConfigSource
 from gossipd.daemon.system import sandbox
 from gossipd.daemon.system.sandbox import HIDDEN, NOT_EXECUTABLE, PRIVILEGED_PORTS, port_warnings, sandbox_warnings

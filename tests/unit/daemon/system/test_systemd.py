@@ -19,8 +19,8 @@ from typing import Any
 import pytest
 import trio
 
+from gossipd.config.daemon_settings import DnsSection, NetworkSection, RpcSection
 from gossipd.config.schema import Config
-from gossipd.config.sections import DnsSection, NetworkSection, RpcSection
 from gossipd.daemon.listening import ListeningSockets
 from gossipd.daemon.system import systemd
 from gossipd.daemon.system.systemd import KEEPALIVES_PER_TIMEOUT, STOP_EXTRA_S, TIMER_LATE_MAX_S, Notifier, SocketStore

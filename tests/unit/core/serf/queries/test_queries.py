@@ -11,6 +11,7 @@ from gossipd.core.commands import Decline, QueryAnswer, QueryOutcome, Report, Re
 from gossipd.core.effects import PartialResult, Reply, SendDatagram
 from gossipd.core.events import QueryEvent
 from gossipd.core.serf.blobs.references import reference_to
+from gossipd.core.serf.broadcast_queues import QUERY_SPREAD_MIN_S
 from gossipd.core.serf.members.packed_names import pack_names
 from gossipd.core.serf.messages import (
     ACK_FLAG,
@@ -28,7 +29,6 @@ from gossipd.core.serf.messages import (
 )
 from gossipd.core.serf.queries import responder
 from gossipd.core.serf.queries.filters import encode_filters
-from gossipd.core.serf.queues import QUERY_SPREAD_MIN_S
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.wire.codec import unpack_map
 from gossipd.errors import CommandError, WireError

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from gossipd.daemon.rpc.session import COMMANDS
+from gossipd.daemon.rpc.commands import COMMANDS
 from tests.support.screens import assert_screen
 from tests.unit.ctl.stdin import stdin
 

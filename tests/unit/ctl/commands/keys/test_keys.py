@@ -11,7 +11,7 @@ from gossipd.config.fingerprint import fingerprint
 from gossipd.core.commands import ChangeKeys, KeyOutcome
 from gossipd.ctl.commands.keys import command
 from gossipd.ctl.commands.keys import rotate as rotate_command
-from gossipd.daemon.rpc import session
+from gossipd.daemon.rpc import commands
 from tests.support.screens import assert_screen
 from tests.unit.client.operations.keyrings import NEW, OLD, OTHER, Keyrings
 from tests.unit.ctl.commands.progress_messages import record_progress
@@ -127,7 +127,7 @@ def test_screen_of_wrong_command_lines_and_keys(transcript, cluster, monkeypatch
 def test_screen_of_listings(transcript, daemon, listing, monkeypatch):
     text = transcript("keys list")
     with monkeypatch.context() as serf_agent:
-        serf_agent.setattr(session, "OWN_VIEW", "not this daemon's")
+        serf_agent.setattr(commands, "OWN_VIEW", "not this daemon's")
         text += transcript("keys list")
     daemon.backend.results[ChangeKeys] = (
         KeyOutcome(1, 1, 1, {"alpha": "Keyring is empty"}),
@@ -141,7 +141,7 @@ def test_screen_of_key_changes(transcript, daemon, monkeypatch):
     text = transcript(f"keys install {KEY}")
     daemon.backend.results[ChangeKeys] = PARTLY_DONE
     text += transcript(f"keys remove {KEY}")
-    monkeypatch.setattr(session, "OWN_VIEW", "not this daemon's")
+    monkeypatch.setattr(commands, "OWN_VIEW", "not this daemon's")
     assert_screen("keys/change", text + transcript(f"keys remove {KEY}"))
 
 
@@ -167,14 +167,14 @@ def test_a_summary_of_results_starts_with_the_most_common_one(ctl, daemon, termi
 
 
 def test_the_json_has_null_for_what_a_serf_agent_does_not_report(ctl, listing, monkeypatch):
-    monkeypatch.setattr(session, "OWN_VIEW", "not this daemon's")
+    monkeypatch.setattr(commands, "OWN_VIEW", "not this daemon's")
     record = json.loads(ctl("keys", "list", "--json")[1])
     assert (record["done"], record["silent"], {key["in_use"] for key in record["keys"]}) == (None, None, {None})
 
 
 @pytest.mark.parametrize(("errors", "code", "done"), [(1, 4, 3), (4, 1, 0)])
 def test_a_change_is_done_on_the_members_that_respond_without_an_error(ctl, daemon, monkeypatch, errors, code, done):
-    monkeypatch.setattr(session, "OWN_VIEW", "not this daemon's")
+    monkeypatch.setattr(commands, "OWN_VIEW", "not this daemon's")
     daemon.backend.results[ChangeKeys] = KeyOutcome(6, 4, errors), f"{errors}/6 nodes reported failure"
     assert ctl("keys", "use", KEY)[:2] == (code, f"done on {done} of 6 members\n")
 
@@ -260,7 +260,7 @@ def test_screen_of_rotations_that_a_safeguard_stops(transcript, cluster, random_
     text += rotate(after={2: lambda: cluster.change("install", OTHER)})
     text += rotate(after={2: lambda: cluster.stall(60.0)})
     text += rotate(after=dict.fromkeys(range(100), lambda: cluster.change("install", OLD)))
-    monkeypatch.setattr(session, "OWN_VIEW", "not this daemon's")
+    monkeypatch.setattr(commands, "OWN_VIEW", "not this daemon's")
     assert_screen("keys/rotate-stopped", text + rotate())
 
 
@@ -295,7 +295,7 @@ def test_screen_of_replace(transcript, cluster, monkeypatch):
     for written in b"", b"short\n", TEXT + b"\n" + TEXT, b"\xef\xbb\xbf" + TEXT + b"\r\n", TEXT, TEXT:
         stdin(monkeypatch, written)
         text += transcript("keys replace -")
-    monkeypatch.delitem(session.COMMANDS, "replace-key")
+    monkeypatch.delitem(commands.COMMANDS, "replace-key")
     stdin(monkeypatch, TEXT)
     assert_screen("keys/replace", text + transcript("keys replace -"))
     assert (cluster.next_key.keys, cluster.commands) == ([NEW] * 3, [])

@@ -234,7 +234,7 @@ def test_a_query_as_json(ctl, daemon):
 def test_silent_members_are_computed_for_a_serf_agent(ctl, tmp_path, monkeypatch, words, expected):
     backend = FakeBackend([*FakeBackend().member_list, a_member("gone", 15, "failed")])
     backend.parts = ANSWERS
-    monkeypatch.setattr("gossipd.daemon.rpc.session.OWN_VIEW", "not this daemon's")
+    monkeypatch.setattr("gossipd.daemon.rpc.commands.OWN_VIEW", "not this daemon's")
     with running_fake_daemon(tmp_path / "serf.sock", backend) as serf:
         code, out, _ = ctl("query", "load", "-o", "json", *words, "--rpc-socket", serf.path)
     assert (json.loads(out)["silent"], code) == (expected, 0 if expected == [] else 4)

@@ -16,7 +16,7 @@ from gossipd.model.rendering.generated_files import parts_in_output
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.ctl.commands.render.test_block import BEGIN, BLOCK, END
 from tests.unit.ctl.commands.render.test_render import LINES, NAMES
-from tests.unit.daemon.handlers.dispatch.test_reconciler import JOIN, members_handler
+from tests.unit.daemon.handlers.dispatch.test_members_reconciler import JOIN, members_handler
 from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, running
 
 WEB = ("--marker", "; {mark} web")

@@ -14,9 +14,9 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.ctl.commands.render.rejections import render_without_rejected, without_bad_values
-from gossipd.render import environment, limits
+from gossipd.render import jinja_environment, limits
 from gossipd.render.blame import with_small_tags
-from gossipd.render.environment import QUOTED_CHARACTERS_MAX, LimitExceeded, TemplateBug
+from gossipd.render.jinja_environment import QUOTED_CHARACTERS_MAX, LimitExceeded, TemplateBug
 from gossipd.render.limits import MIB, RANGE_ITEMS_MAX
 from gossipd.render.managed_file import CheckFailed
 from tests.unit.check.support import validate_templates
@@ -256,7 +256,7 @@ def test_the_search_for_rejected_members_ends_at_the_first_limit():
 
 
 def test_only_the_latest_read_of_each_tag_is_kept():
-    tags = environment.Tags({}, "web1", environment.Trace())
+    tags = jinja_environment.Tags({}, "web1", jinja_environment.Trace())
     for key in "abac":
         tags.get(key)
     assert [key for _, key in tags.trace.reads()] == ["b", "a", "c"]

@@ -6,7 +6,7 @@ import pytest
 
 from gossipd.ctl.commands.members.command import member_json
 from gossipd.ctl.commands.render import selection
-from gossipd.ctl.commands.render.safeguard import TAG_LENGTH_MIN
+from gossipd.ctl.commands.render.empty_result_guard import TAG_LENGTH_MIN
 from gossipd.model.rendering.left_out import TEXT_LENGTH_MAX, read_left_out
 from tests.unit.daemon.rpc.fakes import a_member
 

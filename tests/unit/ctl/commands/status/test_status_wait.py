@@ -11,7 +11,7 @@ from gossipd.client.blocking import Client, TimedOut, Unreachable
 from gossipd.client.operations import health
 from gossipd.client.operations.health import POLL_INTERVAL_S, STARTING_WAIT_S
 from gossipd.core.commands import CheckPaths
-from gossipd.daemon.rpc.session import COMMANDS
+from gossipd.daemon.rpc.commands import COMMANDS
 from tests.unit.client.troubles import a_report, trouble_record
 from tests.unit.ctl.commands.status.test_status import CRASHED, FAILED, OVERLOADED
 

@@ -12,13 +12,13 @@ import trio
 
 from gossipd.core.alerting.alerter import RETRY_MAX_S, RETRY_MIN_S
 from gossipd.core.alerting.keepers import KEEPERS
-from gossipd.core.alerting.view import STARTUP_S
+from gossipd.core.alerting.member_index import STARTUP_S
 from gossipd.core.commands import SetTags
 from gossipd.core.serf.config import SerfConfig
 from gossipd.daemon.handlers.dispatch import alert_text, alerter, record_file
 from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
 from gossipd.daemon.health.faults import Fault
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.daemon.state.crashes import CRASH_LOOP

@@ -16,7 +16,7 @@ from gossipd.daemon.handlers.dispatch.faults import (
     WAIT_MAX_S,
     HandlerFaults,
 )
-from gossipd.daemon.handlers.dispatch.reconciler import CHANGE_WAIT_MAX_S, DEFERRED_MAX_S
+from gossipd.daemon.handlers.dispatch.members_reconciler import CHANGE_WAIT_MAX_S, DEFERRED_MAX_S
 from gossipd.daemon.handlers.dispatch.service_launcher import RETRY_S, ServiceLauncher
 from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, Backlog
 from gossipd.daemon.handlers.launch.process import ProcessResult
@@ -29,7 +29,7 @@ from gossipd.model.rendering.panic_threshold import KEEPS_FAILED_MEMBERS
 from tests.support.members import build_member
 from tests.support.subsystems import FakeReadiness
 from tests.support.virtual import in_virtual_time
-from tests.unit.daemon.handlers.dispatch.test_reconciler import JOIN, members_handler
+from tests.unit.daemon.handlers.dispatch.test_members_reconciler import JOIN, members_handler
 from tests.unit.daemon.handlers.dispatch.test_service_launcher import serve
 from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, query, running, table, user
 

@@ -18,7 +18,7 @@ from gossipd.daemon.handlers.dispatch import record_file
 from gossipd.daemon.handlers.dispatch.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
 from gossipd.daemon.handlers.dispatch.jobs import REVIEW_S
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.errors import WireError
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import call_without_thread, in_virtual_time

@@ -9,7 +9,7 @@ the next run covers all changes so far. A `Reconciler` repeats these steps:
 1. Wait for the flag, which is set at the start, by every member event and by a reload. After a failed run, wait at most
    for the retry pause. That pause starts at the handler's `interval` and doubles with each failure, up to RETRY_MAX_S.
    A run in which the check of `gossipctl render` has rejected a member is retried in the same way. A run that has
-   kept doubtful members (readiness.py) is repeated when the doubt ends.
+   kept doubtful members (daemon/member_list_readiness.py) is repeated when the doubt ends.
 2. Wait until `ViewReadiness` considers the member list complete. If that took any time, wait SETTLE_S more and
    check again. Also wait while a peer's list with new members is half merged, but for at most MERGE_WAIT_MAX_S.
 3. Clear the flag, and only then read the list, so that a change during the run causes another run.
@@ -45,11 +45,11 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.executor import Executor
 from gossipd.daemon.handlers.dispatch.faults import WAIT_MAX_S
 from gossipd.daemon.handlers.dispatch.file_watcher import FileWatcher
-from gossipd.daemon.handlers.dispatch.standby import Standby
+from gossipd.daemon.handlers.dispatch.once_standby import Standby
 from gossipd.daemon.handlers.launch.environment import has_safe_name
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.launch.process import ProcessResult
-from gossipd.daemon.readiness import NO_DOUBTS, ViewReadiness
+from gossipd.daemon.member_list_readiness import NO_DOUBTS, ViewReadiness
 from gossipd.daemon.slices import map_in_slices
 from gossipd.daemon.tasks import open_tasks
 from gossipd.model.health.advice import advise, command

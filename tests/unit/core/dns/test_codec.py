@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.dns.messages import ANSWERS, PTR, RESPONSE, SRV, TXT, A, Question, Reader, RecordBody, Writer
+from gossipd.core.dns.codec import ANSWERS, PTR, RESPONSE, SRV, TXT, A, Question, Reader, RecordBody, Writer
 from gossipd.errors import WireError
 from tests.support.name_server import parse
 

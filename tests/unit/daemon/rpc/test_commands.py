@@ -119,7 +119,7 @@ def test_leave_is_answered_and_the_session_ends():
 def test_members_are_encoded_once_until_they_change(monkeypatch):
     encodings = []
     monkeypatch.setattr(
-        "gossipd.daemon.rpc.session.members_body", lambda *given: encodings.append(1) or members_body(*given)
+        "gossipd.daemon.rpc.commands.members_body", lambda *given: encodings.append(1) or members_body(*given)
     )
     client, bodies = Client(), BodyCache()
     others = [Client(client.backend, bodies=bodies) for _ in range(5)]

@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from gossipd.core.commands import SetTags
-from gossipd.daemon.services import ports
+from gossipd.daemon.services import port_reachability
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.test_cluster import a_cluster
 
@@ -17,7 +17,7 @@ from tests.unit.daemon.test_cluster import a_cluster
 async def connect(to):
     if to[1] == 2:
         raise ConnectionRefusedError(errno.ECONNREFUSED, "")
-    await trio.sleep(ports.CONNECT_TIMEOUT_S + (0.1 if to[1] == 3 else -0.1))
+    await trio.sleep(port_reachability.CONNECT_TIMEOUT_S + (0.1 if to[1] == 3 else -0.1))
     return trio.testing.memory_stream_pair()[0]
 
 
@@ -26,7 +26,7 @@ async def connect(to):
 )
 @in_virtual_time
 async def test_each_service_that_is_up_gets_a_connection(names, limit, passed, monkeypatch):
-    monkeypatch.setattr(ports, "CONNECTIONS_MAX", limit)
+    monkeypatch.setattr(port_reachability, "CONNECTIONS_MAX", limit)
     async with a_cluster(2) as (one, other):
         await other.engine.run_command(
             SetTags({"service:a": "1", "service:b": "2", "service:c": "3", "service:d": "1:drained"})

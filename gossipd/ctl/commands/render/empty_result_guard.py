@@ -25,7 +25,7 @@ from gossipd.model.rendering.generated_files import hidden_sibling
 from gossipd.model.services.catalog import service_status
 from gossipd.model.services.tags import ServiceState
 from gossipd.re2.machine import Regex
-from gossipd.render.environment import Record, TemplateBug
+from gossipd.render.jinja_environment import Record, TemplateBug
 from gossipd.render.managed_file import Rejected, replace_state_file
 from gossipd.render.template import Template
 

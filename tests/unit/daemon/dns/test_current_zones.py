@@ -7,10 +7,10 @@ from itertools import count
 import pytest
 import trio
 
-from gossipd.config.sections import DnsSection
+from gossipd.config.daemon_settings import DnsSection
 from gossipd.core.swim.table import Status
-from gossipd.daemon.dns import view
-from gossipd.daemon.dns.view import HOLD_POLL_S, HOLD_S, CurrentZones
+from gossipd.daemon.dns import current_zones
+from gossipd.daemon.dns.current_zones import HOLD_POLL_S, HOLD_S, CurrentZones
 from gossipd.daemon.services import catalog
 from gossipd.daemon.services.catalog import REBUILD_SHARE
 from tests.support.name_server import WEB, look_up, providers, summary
@@ -24,7 +24,7 @@ ALONE = "another member is found"
 @pytest.fixture(autouse=True)
 def free_rebuilds(monkeypatch):
     """Keep the real CPU time of a rebuild out of virtual time."""
-    monkeypatch.setattr(view, "thread_time", lambda: 0.0)
+    monkeypatch.setattr(current_zones, "thread_time", lambda: 0.0)
     monkeypatch.setattr(catalog, "thread_time", lambda: 0.0)
 
 
@@ -188,7 +188,7 @@ async def test_a_catalog_from_before_the_rejoin_is_not_trusted_after_it(monkeypa
 async def test_rebuilding_and_indexing_take_a_bounded_share_of_the_time(monkeypatch):
     cost_s = 0.005
     readings = count()
-    monkeypatch.setattr(view, "thread_time", lambda: next(readings) * cost_s)
+    monkeypatch.setattr(current_zones, "thread_time", lambda: next(readings) * cost_s)
     cluster = Cluster(ONE)
     zones = current(cluster)
     for _ in range(500):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.core.swim.outcomes import ASKED_MAX, RESPONSES_AT_ONCE, RESPONSES_PER_S
+from gossipd.core.swim.suspicion_outcomes import ASKED_MAX, RESPONSES_AT_ONCE, RESPONSES_PER_S
 from gossipd.core.wire.messages import Dead, Suspect
 from tests.support.swim import NON_MEMBER, Bench, alive
 

@@ -35,7 +35,6 @@ from gossipd.core.commands import (
 )
 from gossipd.core.guard import Guard
 from gossipd.core.swim.table import Member
-from gossipd.daemon.access import Permission
 from gossipd.daemon.rpc.budget import Budget
 from gossipd.daemon.rpc.codec import (
     boolean,
@@ -66,6 +65,7 @@ from gossipd.daemon.rpc.records import (
     unsupported_body,
 )
 from gossipd.daemon.rpc.streams import StreamingConnection
+from gossipd.daemon.rpc_permissions import Permission
 from gossipd.daemon.settings.reload import Changes
 from gossipd.daemon.slices import MEMBERS_PER_SLICE
 from gossipd.errors import CommandError

@@ -20,8 +20,8 @@ from gossipd.core.serf.config import SerfConfig
 from gossipd.core.swim.table import SUSPECT
 from gossipd.daemon.handlers.dispatch.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
-from gossipd.daemon.handlers.dispatch.reconciler import ONCE_WAIT_MAX_S, SETTLE_S
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.handlers.dispatch.members_reconciler import ONCE_WAIT_MAX_S, SETTLE_S
+from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.model.rendering.panic_threshold import KEEPS_FAILED_MEMBERS
 from tests.support.fakenode import saved
 from tests.support.members import build_member

@@ -14,9 +14,9 @@ from gossipd.core.api.directory import Directory
 from gossipd.core.api.doubts import Doubts
 from gossipd.core.api.label_store import LabelStore
 from gossipd.core.api.requests import Refusal, Selection
-from gossipd.daemon.dns.view import HOLD_POLL_S, HOLD_S, CurrentZones
+from gossipd.daemon.dns.current_zones import HOLD_POLL_S, HOLD_S, CurrentZones
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.readiness import RETURN_TIMEOUT_S
+from gossipd.daemon.member_list_readiness import RETURN_TIMEOUT_S
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.slices import slices
 

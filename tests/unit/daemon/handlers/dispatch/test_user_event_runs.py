@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 import trio
 
-from gossipd.daemon.handlers.dispatch.user_runs import REJOIN_WAIT_S, REPLAY_DISK_WAIT_S
+from gossipd.daemon.handlers.dispatch.user_event_runs import REJOIN_WAIT_S, REPLAY_DISK_WAIT_S
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, running, table, user
 

@@ -15,8 +15,8 @@ import trio
 from gossipd.client.blocking import Client, ClientError
 from gossipd.config.schema import Config
 from gossipd.core.effects import Reply
-from gossipd.daemon.access import PeerCredentials, Permission, Permissions, peer_credentials, read_permissions
 from gossipd.daemon.rpc import identity
+from gossipd.daemon.rpc_permissions import PeerCredentials, Permission, Permissions, peer_credentials, read_permissions
 from gossipd.errors import GossipdError, how_to_get_access
 from tests.support.require import need_root
 from tests.support.virtual import in_real_time
@@ -80,9 +80,9 @@ def test_an_unknown_name_is_rejected(name, message):
 def test_without_settings_a_group_of_gossipctl_may_do_anything_if_there_is_one(monkeypatch):
     defaults = Config().rpc
     assert (defaults.read, defaults.event, defaults.admin) == ((), (), ("@gossipctl",))
-    monkeypatch.setattr("gossipd.daemon.access.resolve_account", {"@gossipctl": 77}.get)
+    monkeypatch.setattr("gossipd.daemon.rpc_permissions.resolve_account", {"@gossipctl": 77}.get)
     assert read_permissions(OWN, *lists(defaults)) == Permissions(OWN, {}, {77: Permission.ADMIN})
-    monkeypatch.setattr("gossipd.daemon.access.resolve_account", {}.get)
+    monkeypatch.setattr("gossipd.daemon.rpc_permissions.resolve_account", {}.get)
     assert not read_permissions(OWN, *lists(defaults)).admits_other_users
 
 
@@ -182,8 +182,10 @@ def test_only_the_primary_group_counts_if_the_kernel_cannot_list_the_others(numb
 
 
 def test_a_user_and_a_group_of_one_name_have_their_own_ids_and_either_opens_the_socket(monkeypatch):
-    monkeypatch.setattr("gossipd.daemon.access.getpwnam", lambda name: SimpleNamespace(pw_uid=ANN, pw_gid=STAFF))
-    monkeypatch.setattr("gossipd.daemon.access.getgrnam", lambda name: SimpleNamespace(gr_gid=OPS))
+    monkeypatch.setattr(
+        "gossipd.daemon.rpc_permissions.getpwnam", lambda name: SimpleNamespace(pw_uid=ANN, pw_gid=STAFF)
+    )
+    monkeypatch.setattr("gossipd.daemon.rpc_permissions.getgrnam", lambda name: SimpleNamespace(gr_gid=OPS))
     user, group = (read_permissions(OWN, [name], [], []) for name in ("1st", "@1st"))
     assert (user, group) == (Permissions(OWN, {ANN: Permission.READ}), Permissions(OWN, {}, {OPS: Permission.READ}))
     assert user.admits_other_users and group.admits_other_users

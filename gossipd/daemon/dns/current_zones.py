@@ -9,11 +9,11 @@ from time import thread_time
 
 import trio
 
-from gossipd.config.sections import DnsSection
+from gossipd.config.daemon_settings import DnsSection
 from gossipd.core.dns.zones import Zones
 from gossipd.core.swim.table import Member
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.services.catalog import REBUILD_SHARE, CurrentCatalog, services_of
 from gossipd.model.services.catalog import Catalog
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from gossipd.daemon.gossip import admission as guests_module
-from gossipd.daemon.gossip.admission import STREAMS_MAX, STREAMS_PER_SOURCE_MAX, IncomingStream, IncomingStreams
+from gossipd.daemon.gossip import stream_admission as guests_module
+from gossipd.daemon.gossip.stream_admission import STREAMS_MAX, STREAMS_PER_SOURCE_MAX, IncomingStream, IncomingStreams
 
 MEMBER, OTHER_MEMBER, NON_MEMBER = "10.9.9.1", "10.9.9.2", "10.9.9.9"
 

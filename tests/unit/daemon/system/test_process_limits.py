@@ -7,7 +7,7 @@ from resource import RLIM_INFINITY, RLIMIT_NOFILE
 
 import pytest
 
-from gossipd.daemon.system.limits import raise_file_limit
+from gossipd.daemon.system.process_limits import raise_file_limit
 
 
 @pytest.mark.parametrize(

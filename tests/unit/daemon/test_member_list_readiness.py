@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gossipd.core.events import MEMBER_JOIN, MemberEvent
 from gossipd.core.node import Node
-from gossipd.daemon.readiness import RETURN_TIMEOUT_S, ViewReadiness
+from gossipd.daemon.member_list_readiness import RETURN_TIMEOUT_S, ViewReadiness
 
 NOT_FOUND = "another member is found"
 TOO_FEW = "half of the members are back"

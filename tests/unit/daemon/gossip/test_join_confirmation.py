@@ -14,7 +14,7 @@ from gossipd.core.commands import CheckPaths, Command, Join, PathResult, PathTes
 from gossipd.core.effects import Reply
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT
 from gossipd.core.wire.messages import PushPullEntry
-from gossipd.daemon.gossip.confirmation import CONFIRM_S, Confirmation
+from gossipd.daemon.gossip.join_confirmation import CONFIRM_S, Confirmation
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.net.contacts import Contact
 from tests.support.virtual import in_virtual_time

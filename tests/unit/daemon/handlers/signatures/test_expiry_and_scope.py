@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossipd.daemon.handlers.signatures.claim import Claim, Refused
-from gossipd.daemon.handlers.signatures.conditions import verify_statement
+from gossipd.daemon.handlers.signatures.expiry_and_scope import verify_statement
 from gossipd.model.signatures.statement import Statement, encode_statement, input_digest
 
 SIGNED = 1_800_000_000

@@ -15,7 +15,7 @@ from gossipd.core.once import DecidedEvent, Once, OnceDecision, SharedEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.launch.log_text import LOGGED_NAME_MAX, NAMES_LOGGED
 from gossipd.daemon.log.throttle import Throttle, suppressed_suffix
-from gossipd.daemon.readiness import ViewReadiness
+from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.tasks import Tasks
 
 _LOG_LINES = {

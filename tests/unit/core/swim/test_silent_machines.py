@@ -11,7 +11,7 @@ from gossipd.core.failures import ExchangeFailure
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.config import PROFILES
 from gossipd.core.swim.prober import TCP_MARGIN_S
-from gossipd.core.swim.silence import ATTEMPTS_PER_FOLLOW_UP, PINGS_PER_FOLLOW_UP
+from gossipd.core.swim.silent_machines import ATTEMPTS_PER_FOLLOW_UP, PINGS_PER_FOLLOW_UP
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT
 from gossipd.core.wire.messages import Ack, IndirectPing, Nack, Ping, Suspect
 from tests.support.swim import NON_MEMBER, Bench, alive, decode_part

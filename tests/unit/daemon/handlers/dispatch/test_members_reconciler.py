@@ -10,7 +10,7 @@ import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.events import MEMBER_JOIN, MEMBERS, MemberEvent
-from gossipd.daemon.handlers.dispatch.reconciler import MERGE_WAIT_MAX_S
+from gossipd.daemon.handlers.dispatch.members_reconciler import MERGE_WAIT_MAX_S
 from gossipd.daemon.slices import MEMBERS_PER_SLICE
 from tests.support.members import build_member
 from tests.support.subsystems import FakeReadiness
