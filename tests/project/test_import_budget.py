@@ -173,6 +173,11 @@ def test_members_watch_loads_at_once_what_a_later_poll_may_need(tmp_path):
     interrupt = "import time\ndef stop(_): raise KeyboardInterrupt\ntime.sleep = stop\n"
     with running_fake_daemon(tmp_path / "rpc.sock") as daemon:
         _, imported = gossipctl(daemon, "members --watch", interrupt + SCRIPT)
-    late = imports_in_functions("gossipd.ctl.commands.members.command")
-    needed = {module for function, module in late if function.startswith("_") and module.startswith("gossipd")}
+    needed = {
+        module
+        for importer in imported
+        if importer.startswith(("gossipd.ctl.commands.members.", "gossipd.ctl.text.", "gossipd.ctl.journal"))
+        for function, module in imports_in_functions(importer)
+        if function != "run" and module.startswith("gossipd")
+    }
     assert needed and needed - imported == set()

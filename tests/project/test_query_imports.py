@@ -68,6 +68,13 @@ def test_the_gossipctl_of_20261227132710_finds_what_it_imports_after_it_has_upgr
     assert set(names.split()) <= set(dir(import_module(module)))
 
 
+@pytest.mark.parametrize(
+    ("module", "name"), [("model.shared_tags", "find_shared_tags"), ("ctl.service_failure", "service_failure")]
+)
+def test_members_watch_and_status_wait_of_0_2_find_what_they_import_after_an_upgrade(module, name):
+    assert callable(getattr(import_module(f"gossipd.{module}"), name))
+
+
 def test_a_stopped_run_is_explained_with_only_what_the_summary_of_20261227132710_has(capsys, monkeypatch):
     monkeypatch.setattr("syslog.syslog", lambda priority, text: None)
     empty = "acked answered done no_result no_handler unsupported unknown no_ack not_alive not_asked missed not_back"

@@ -22,9 +22,15 @@ def run(arguments: Arguments) -> int:
     """List the members that match the command line, and return the exit status."""
     if arguments.flag("watch"):
         # An upgrade may replace the files while this runs, so load all that a later poll may need.
+        import gossipd.ctl.cli.quoting
         import gossipd.ctl.commands.members.details
         import gossipd.ctl.commands.members.terminal_fitting
-        import gossipd.ctl.member_names  # noqa: F401
+        import gossipd.ctl.event_lines
+        import gossipd.ctl.journal
+        import gossipd.ctl.member_names
+        import gossipd.ctl.text.reasons
+        import gossipd.model.health.shared_tags
+        import gossipd.re2.machine  # noqa: F401
         from gossipd.ctl.text.progress import exit_when_reader_closes
 
         exit_when_reader_closes()
