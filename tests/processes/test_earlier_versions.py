@@ -28,7 +28,7 @@ from tests.support.serf import replay
 EARLIER = ROOT / "tests/vectors/earlier"
 FIRST_KEY, SECOND_KEY = "AAECAwQFBgcICQoLDA0ODw==", "EBESExQVFhcYGRobHB0eHw=="
 AUTH_KEY = "secret"
-RECORDED_AT = 1798801098  # the Unix time at which state/0.2 was complete
+RECORDED_AT = {"0.2": 1798801098, "0.3": 1798954084}  # the Unix time at which each state was complete
 
 
 def exit_status(line: str) -> int:
@@ -50,13 +50,14 @@ def test_command_lines_are_accepted(monkeypatch, tmp_path, capfd):
     assert [f"{exit_status(line.partition(' ')[2])} {line.partition(' ')[2]}" for line in expected] == expected
 
 
-@pytest.mark.parametrize("name", ["settings.toml", "settings-0.2.toml"])
+@pytest.mark.parametrize("name", ["settings.toml", "settings-0.2.toml", "settings-0.3.toml"])
 def test_settings_are_accepted(capfd, name):
     assert exit_status(f"gossipd --check --config {EARLIER}/{name}") == 0, capfd.readouterr().err
 
 
-def test_every_setting_of_0_2_keeps_its_value():
-    path = EARLIER / "settings-0.2.toml"
+@pytest.mark.parametrize("version", RECORDED_AT)
+def test_every_setting_keeps_its_value(version):
+    path = EARLIER / f"settings-{version}.toml"
     config = load([str(path)])
     repeated = {"handler": config.handlers, "service": config.services}
     for section, content in tomllib.loads(path.read_text()).items():
@@ -152,19 +153,18 @@ def test_a_member_of_which_only_the_address_is_stored_can_be_forgotten(lab):
     assert [agent.ctl("forget", "off5")[0] for _ in range(2)] == [0, 3]
 
 
-def node_of_0_2(lab, monkeypatch, age_s=0):
-    """Start web1 on the state of 0.2, as if it had stopped `age_s` ago. Return it and the snapshot that it found."""
-    state = shutil.copytree(EARLIER / "state/0.2", lab.directory / "state")
+def node_of(version, lab, monkeypatch, age_s=0):
+    """Start web1 on a version's state, as if it had stopped `age_s` ago. Return it and the snapshot that it found."""
+    state = shutil.copytree(EARLIER / "state" / version, lab.directory / "state")
     state.chmod(0o700)
-    shift_s = int(time.time()) - age_s - RECORDED_AT
+    shift_s = int(time.time()) - age_s - RECORDED_AT[version]
+    seconds = re.compile(rb"\b1798\d{6}(?=(\d{3})?\b)")  # Milliseconds may follow.
     for path in state.iterdir():
-        path.write_bytes(
-            re.sub(rb"\b1798801\d{3}\b", lambda match: b"%d" % (int(match[0]) + shift_s), path.read_bytes())
-        )
+        path.write_bytes(seconds.sub(lambda match: b"%d" % (int(match[0]) + shift_s), path.read_bytes()))
         path.chmod(0o600)
     snapshot = replay((state / "snapshot").read_bytes())
     agent = lab.gossipd("web1", key=FIRST_KEY, tags={"role": "web"})
-    agent.config.write_text((EARLIER / "state/0.2.toml").read_text() + f'[api]\nbind = "{agent.host}"\n')
+    agent.config.write_text((EARLIER / f"state/{version}.toml").read_text() + f'[api]\nbind = "{agent.host}"\n')
     with monkeypatch.context() as patch:
         patch.setenv("STATE_DIRECTORY", str(state))
         patch.setenv("OUTPUT", str(lab.directory))
@@ -173,7 +173,7 @@ def node_of_0_2(lab, monkeypatch, age_s=0):
 
 
 def test_the_state_of_0_2_is_restored_and_stored_again(lab, monkeypatch):
-    agent, before = node_of_0_2(lab, monkeypatch)
+    agent, before = node_of("0.2", lab, monkeypatch)
     with agent.client() as client:
         members = {member.name: member for member in client.members(unlisted=True)}
         assert members["web1"].tags == {"role": "web", "zone": "b", "note": "Zo\u00eb's"}
@@ -195,7 +195,7 @@ def test_the_state_of_0_2_is_restored_and_stored_again(lab, monkeypatch):
 
 @pytest.mark.slow
 def test_the_state_of_0_2_opens_after_ten_years(lab, monkeypatch):
-    agent, _ = node_of_0_2(lab, monkeypatch, age_s=3650 * 86400)
+    agent, _ = node_of("0.2", lab, monkeypatch, age_s=3650 * 86400)
     with agent.client() as client:
         assert (client.members()[0].tags["zone"], len(client.list_keys().keys), client.silences()) == ("b", 2, [])
     assert not re.search(r"(?m)^\S+ (warning|error) .*(snapshot|state/)", agent.log_text())
@@ -206,7 +206,7 @@ def test_the_waiting_event_the_open_alert_and_the_labels_of_0_2_take_effect(lab,
     events, alerts = lab.directory / "events", lab.directory / "alerts"
     events.touch()
     alerts.touch()
-    agent, _ = node_of_0_2(lab, monkeypatch)
+    agent, _ = node_of("0.2", lab, monkeypatch)
     settings = {"network": {"cluster": "shop"}, "join": {"replay": True}}
     peer = lab.gossipd("db3", key=SECOND_KEY, settings=settings, options=["--event-handler", f"user=cat >>{events}"])
     peer.start([agent.gossip])
@@ -225,3 +225,22 @@ def test_the_waiting_event_the_open_alert_and_the_labels_of_0_2_take_effect(lab,
     )
     alert = json.loads(wait_until(alerts.read_text, "the all-clear is sent"))
     assert (alert["id"], alert["state"]) == ("2eb2288789d3513e", "over")
+
+
+@pytest.mark.slow
+def test_the_waiting_run_the_failed_job_and_the_open_incident_of_0_3_take_effect(lab, monkeypatch):
+    deploys, backups, alerts = (lab.directory / name for name in ("deploys", "backups", "alerts"))
+    for path in deploys, backups, alerts:
+        path.touch()
+    agent, before = node_of("0.3", lab, monkeypatch)
+    assert {name: time.is_secondhand for name, time in before.times.items()} == {"db3": False, "db4": True}
+    for name in "web2", "db3", "db4":
+        lab.gossipd(name, key=FIRST_KEY, settings={"network": {"cluster": "shop"}}).start([agent.gossip])
+    assert wait_until(deploys.read_text, "the waiting run starts") == "v2\n"
+    assert "the job backup failed with status 3" in agent.ctl("status")[1]
+    with agent.client() as client:
+        for date in b"2027-01-03", b"2027-01-04":
+            client.send_event("backup", date, coalesce=False)
+    assert wait_until(backups.read_text, "only the new date has a run") == "2027-01-04\n"
+    wait_until(lambda: '"state": "over"' in alerts.read_text(), "the all-clear is sent", 120)
+    assert {json.loads(line)["id"] for line in alerts.read_text().splitlines()} == {"d5f9396ba7bc5477"}
