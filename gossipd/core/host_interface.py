@@ -1,4 +1,4 @@
-"""What the daemon needs from the Serf layer beyond the public API of `Node`. It uses nothing else of `node.serf`."""
+"""What the daemon needs from the Serf layer beyond the public API of `Node`, which includes that layer's timers."""
 
 from __future__ import annotations
 

@@ -13,9 +13,9 @@ exception a panic threshold. The rules are:
 * A member that failed while the daemon was down belongs to no group. It stays only if the file already lists it and no
   selected member is alive.
 
-These groups are not the incidents of incidents.py, which only shape reports. Their gap is shorter, because separate
-failures that are taken for one keep dead servers in use. Their length has no limit, because a partition that is
-detected slowly would otherwise be divided into groups that are each too small to stay.
+These groups are not the incidents of health/incidents.py, which only shape reports. Their gap is shorter, because
+separate failures that are taken for one keep dead servers in use. Their length has no limit, because a partition that
+is detected slowly would otherwise be divided into groups that are each too small to stay.
 """
 
 from __future__ import annotations
