@@ -133,3 +133,19 @@ def test_an_outage_that_a_member_finds_at_its_return_is_no_effect_of_its_absence
 
 def test_an_outage_is_told_although_its_witness_was_lost_before_and_after_it():
     check_alerts("new a b c; reboot b; wait 90; mail *; start b; wait 5; service c; wait 90; cut b; wait 90", 1300619)
+
+
+def test_a_service_is_not_removed_when_the_search_for_its_member_ends_and_another_one_returns():
+    check_alerts("updates; new a b c d; restart a; cut c; cut d; wait 70; skip 100; start d; wait 35", 1403209)
+
+
+def test_members_that_were_down_in_turn_are_not_taken_for_a_split():
+    history = "new a b c d e; leave d; wait 15; reboot b; wait 90; reboot a c e; wait 5; start b; replace e f; wait 35"
+    check_alerts(f"{history}; mail *; wait 70", 1404796)
+
+
+@pytest.mark.parametrize("rack", ["a", "e", "a b", "d e"])
+def test_members_that_boot_before_their_network_send_no_late_alert(rack):
+    history = f"new a b c d e; wait 60; cut {rack}; wait 90; split {rack}; mail {rack}; start {rack}; wait 100"
+    mails = mails_of(f"{history}; heal; mail; wait 60")
+    assert [mail["state"] for mail in mails] == ["begun", "over"]

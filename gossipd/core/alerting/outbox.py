@@ -227,7 +227,8 @@ class Outbox:
             facts = []
             for fact in draft.facts:
                 is_doubtful = self._may_be_split(fact, draft, lost)
-                if not (known.covers(fact) or (is_doubtful and (doubtful.covers(fact) or self._is_unseen(fact)))):
+                is_refuted = is_doubtful and self._is_unseen(fact) and self._saw_split(fact, draft, lost)
+                if not (known.covers(fact) or (is_doubtful and doubtful.covers(fact)) or is_refuted):
                     facts.append(fact)
                     (doubtful if is_doubtful else known).add([fact])
             if len(facts) < len(draft.facts):
@@ -238,6 +239,13 @@ class Outbox:
     def _is_unseen(self, fact: Fact) -> bool:
         """Return True if this node is in contact with the cluster, and does not see the trouble."""
         return not (self._survey.lost or self._survey.sightings.is_shown(fact.topic))
+
+    def _saw_split(self, fact: Fact, draft: Incident, lost: dict[str, Fact]) -> bool:
+        """Return True if this node was running when the opposite side missed it. Both may have been down in turn."""
+        cut = lost.get(fact.witness)
+        is_across = self._name != fact.witness and (draft.other_side is None or self._name in draft.other_side)
+        missed_at = cut.group.since if cut and not is_across else draft.reported_at
+        return self._survey.wall_time_of(self._survey.started_at) <= missed_at
 
     def _may_be_split(self, fact: Fact, draft: Incident, lost: dict[str, Fact]) -> bool:
         """Return True for a loss or an outage seen during a split whose other side has reported that, or need not."""
