@@ -149,3 +149,9 @@ def test_members_that_boot_before_their_network_send_no_late_alert(rack):
     history = f"new a b c d e; wait 60; cut {rack}; wait 90; split {rack}; mail {rack}; start {rack}; wait 100"
     mails = mails_of(f"{history}; heal; mail; wait 60")
     assert [mail["state"] for mail in mails] == ["begun", "over"]
+
+
+def test_a_member_that_reboots_again_at_once_is_reported_after_a_new_timeout():
+    history = "new a b c; wait 1; reboot b; wait 60; start b; wait 0.01; reboot b"
+    assert not mails_of(f"{history}; wait 65", 1501675)
+    assert "b: has not returned from a reboot" in mails_of(f"{history}; wait 90", 1501675)[0]["summary"]
