@@ -155,3 +155,7 @@ def test_a_member_that_reboots_again_at_once_is_reported_after_a_new_timeout():
     history = "new a b c; wait 1; reboot b; wait 60; start b; wait 0.01; reboot b"
     assert not mails_of(f"{history}; wait 65", 1501675)
     assert "b: has not returned from a reboot" in mails_of(f"{history}; wait 90", 1501675)[0]["summary"]
+
+
+def test_an_instance_that_an_outage_has_named_is_no_news_later():
+    check_alerts("new a b c d; service a; reboot a c d; start a; wait 90; flap b 6 50 130", 1501860)
