@@ -159,3 +159,9 @@ def test_a_member_that_reboots_again_at_once_is_reported_after_a_new_timeout():
 
 def test_an_instance_that_an_outage_has_named_is_no_news_later():
     check_alerts("new a b c d; service a; reboot a c d; start a; wait 90; flap b 6 50 130", 1501860)
+
+
+@pytest.mark.parametrize("kind", ["", "updates; "])
+def test_a_relapse_is_told_although_the_sender_of_the_all_clear_stopped_during_its_script(kind):
+    history = "new a b c; stop_daemon c; wait 90; start c; wait 12; reboot a b; new d; wait 1; stop c; wait 90"
+    check_alerts(kind + history, 1601210)

@@ -10,7 +10,7 @@ why the candidates before it have sent nothing.
     IDLE       work, and this node's turn                    ASKING
     ASKING     the ledgers of the keepers                    TESTING, or IDLE if another member does the work
     TESTING    tests of the members, as for `status`         RECORDED
-    RECORDED   the next step, so that each one is short      RUNNING, or SHARING if there is nothing to send
+    RECORDED   the keepers to have the ends, if any          RUNNING, or SHARING if there is nothing to send
     RUNNING    the script                                    SHARING
     SHARING    the keepers to have the result                IDLE
 """
@@ -165,7 +165,8 @@ class Alerter:
             case Phase.TESTING if not self._is_rejoining(now):
                 self._enter(Phase.RECORDED)
                 self.outbox.record()
-                self.outbox.record_ends()
+                if self.outbox.record_ends() and self._keepers.rank() < KEEPERS:  # Only a keeper is known to be busy.
+                    self._keepers.exchange(now, out)
             case Phase.RECORDED if report := self.outbox.next_report():
                 self._enter(Phase.RUNNING)
                 return report

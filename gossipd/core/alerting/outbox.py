@@ -177,9 +177,11 @@ class Outbox:
         ]
         return None if survey.lost or len(names) > LOST_MAX else tuple(sorted(names))
 
-    def record_ends(self) -> None:
-        """Record all ends that this node can see. It has its turn, and has just tested the members."""
-        self._ledger.put(*map(self._with_remainder, self._revisions(has_turn=True)))
+    def record_ends(self) -> bool:
+        """Record all ends that this node can see at its turn, after its tests. Return True if anything has changed."""
+        revised = self._revisions(has_turn=True)
+        self._ledger.put(*map(self._with_remainder, revised))
+        return bool(revised)
 
     def _revisions(self, has_turn: bool) -> list[Incident]:
         """Return the incidents in which this node has found an end, or an end that did not hold."""
@@ -202,6 +204,8 @@ class Outbox:
         """Return True if the ends in an incident are about to be told. A relapse cancels those, and is no news."""
         if not incident.revision:
             return True
+        if not all(self._survey.responds(fact.witness) for fact in incident.uncleared if fact.outcome):
+            return False  # The witness may have told the end just before it stopped.
         if incident.lasting:
             return self.updates  # Without updates, an end may stay untold for weeks.
         return any(fact.ended >= incident.reported_at for fact in incident.facts)
