@@ -165,3 +165,10 @@ def test_an_instance_that_an_outage_has_named_is_no_news_later():
 def test_a_relapse_is_told_although_the_sender_of_the_all_clear_stopped_during_its_script(kind):
     history = "new a b c; stop_daemon c; wait 90; start c; wait 12; reboot a b; new d; wait 1; stop c; wait 90"
     check_alerts(kind + history, 1601210)
+
+
+@pytest.mark.parametrize(("steps", "is_told"), [("split a; reboot b c", False), ("reboot b c; wait 5; split a", True)])
+def test_a_drained_member_is_overdue_only_for_those_that_know_of_its_reboot(steps, is_told):
+    mails = mails_of(f"new a b c; wait 5; drain c; wait 3; {steps}; wait 135", 1701666)
+    lost = {name for mail in mails for one in mail["groups"] if one["cause"] != "outage" for name in one["members"]}
+    assert lost == ({"b", "c"} if is_told else {"b"})
