@@ -35,7 +35,7 @@ INCIDENTS = {
         "new d e; wait 10; mail c d e; split c d e; wait 60; split d e; wait 70",
         {
             65: "Trouble: db is unavailable; c, d, e: stopped responding at about the same time",
-            115: "Update: db is available; c is back; still open: d, e: *",
+            120: "Update: db is available; c is back; still open: d, e: *",
             170: "All clear: d, e are back; *",
         },
     ),

@@ -1,6 +1,7 @@
 """The state machine that decides when a `trouble` handler runs, and for what.
 
 An alert that is due is first recorded in the ledger, and is then retried until a run succeeds on any candidate.
+Good news is claimed in the ledger before the script runs, because a relapse is news if the sender dies during that run.
 
 With `once`, every candidate watches for itself, and they take turns in the order of their names. One that is in trouble
 goes after the others. A candidate marks itself as busy for its turn, and asks the keepers first. So it does not matter
@@ -10,7 +11,7 @@ why the candidates before it have sent nothing.
     IDLE       work, and this node's turn                    ASKING
     ASKING     the ledgers of the keepers                    TESTING, or IDLE if another member does the work
     TESTING    tests of the members, as for `status`         RECORDED
-    RECORDED   the keepers to have the ends, if any          RUNNING, or SHARING if there is nothing to send
+    RECORDED   the keepers to have the claim, if any         RUNNING, or SHARING if there is nothing to send
     RUNNING    the script                                    SHARING
     SHARING    the keepers to have the result                IDLE
 """
@@ -165,13 +166,15 @@ class Alerter:
             case Phase.TESTING if not self._is_rejoining(now):
                 self._enter(Phase.RECORDED)
                 self.outbox.record()
-                if self.outbox.record_ends() and self._keepers.rank() < KEEPERS:  # Only a keeper is known to be busy.
-                    self._keepers.exchange(now, out)
+                self.outbox.record_ends()
+            case Phase.RECORDED if self.outbox.claim_ends():
+                self._keepers.exchange(now, out)
             case Phase.RECORDED if report := self.outbox.next_report():
                 self._enter(Phase.RUNNING)
                 return report
             case Phase.TESTING | Phase.RECORDED | Phase.RUNNING:
                 self._enter(Phase.SHARING)
+                self.outbox.release_claims()
                 self._keepers.exchange(now, out)
             case Phase.ASKING | Phase.SHARING:
                 self._enter(Phase.IDLE)
@@ -196,9 +199,7 @@ class Alerter:
         if self._survey.lost:
             return 0.0
         rank = self._keepers.rank()
-        # If a member died while it told of its own return, the others would take its loss for known.
-        is_in_trouble = self._survey.own_troubles or (not self.outbox.due and self.outbox.is_reported_lost())
-        is_last_resort = rank >= KEEPERS or (is_in_trouble and len(self._keepers.live_names()) > 1)
+        is_last_resort = rank >= KEEPERS or (self._survey.own_troubles and len(self._keepers.live_names()) > 1)
         return TURN_S * (rank + KEEPERS if is_last_resort else rank)
 
     def _defers(self, now: float) -> bool:

@@ -83,6 +83,8 @@ class Incident:
     facts: tuple[Fact, ...] = ()  # Without any, it is closed.
     # For a draft, the members that may have been across a split from its witness, or None if any may have been.
     other_side: tuple[str, ...] | None = None
+    # The member that has begun to send the ends and has not recorded a result. The reader may thus have got them.
+    claimed_by: str = ""
 
     @cached_property
     def lasting(self) -> list[Fact]:

@@ -60,9 +60,11 @@ class Keepers:
         return live.index(self._node.name) if self._node.name in live else 0
 
     def exchange(self, now: float, out: list[Effect]) -> None:
-        """Start to merge the ledger with those of the keepers."""
+        """Start to merge the ledger with those of the keepers, and of candidates that may be sending good news."""
         node = self._node
-        self._asked = [one for name in self.live_names()[:KEEPERS] if name != node.name and (one := node.member(name))]
+        senders = [one.claimed_by for one in self._ledger.told if self.candidates.get(one.claimed_by)]
+        names = dict.fromkeys(self.live_names()[:KEEPERS] + senders[:KEEPERS])
+        self._asked = [one for name in names if name != node.name and (one := node.member(name))]
         self._replies = {}
         self._deadline = now + 2 * TIMEOUT_S
         own = self._shared()

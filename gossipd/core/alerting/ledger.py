@@ -77,7 +77,9 @@ def merged_facts(*sources: Iterable[Fact]) -> tuple[Fact, ...]:
 
 
 def _merge_copies(own: Incident, other: Incident) -> Incident:
-    loser, winner = sorted((other, own), key=lambda one: (one.revision, not one.facts, one.version, one.facts))
+    loser, winner = sorted(
+        (other, own), key=lambda one: (one.revision, not one.facts, one.version, one.claimed_by, one.facts)
+    )
     if own == other or not (winner.facts and loser.revision):
         return winner
     # Each side of a split may have sent an update.

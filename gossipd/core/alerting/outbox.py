@@ -61,6 +61,7 @@ class Outbox:
         self._revised: list[Incident] = []  # What this node has to change in the ledger.
         self._messages: list[Message] = []
         self._tried_at: dict[str, float] = {}  # By ID. A message that is always rejected must not block the others.
+        self._claims: dict[str, str] = {}  # For each ID that was claimed in this turn, its previous `claimed_by`.
         keepers.merge_listeners.append(self._withdraw_drafts)
 
     def review(self) -> None:
@@ -81,11 +82,6 @@ class Outbox:
     def has_own_work(self) -> bool:
         parts = (one for message in self._messages for one in (message.incident, *message.drafts))
         return self._is_witness([*self._revised, *parts])
-
-    def is_reported_lost(self) -> bool:
-        """Return True if the last word about this node is that it does not respond."""
-        topic = Topic(self._name, LOST)
-        return any(fact.topic == topic for one in self._ledger.told for fact in one.uncleared)
 
     def is_changing(self) -> bool:
         """Return True if a topic waits for its alert, or for its end."""
@@ -177,11 +173,9 @@ class Outbox:
         ]
         return None if survey.lost or len(names) > LOST_MAX else tuple(sorted(names))
 
-    def record_ends(self) -> bool:
-        """Record all ends that this node can see at its turn, after its tests. Return True if anything has changed."""
-        revised = self._revisions(has_turn=True)
-        self._ledger.put(*map(self._with_remainder, revised))
-        return bool(revised)
+    def record_ends(self) -> None:
+        """Record all ends that this node can see. It has its turn, and has just tested the members."""
+        self._ledger.put(*map(self._with_remainder, self._revisions(has_turn=True)))
 
     def _revisions(self, has_turn: bool) -> list[Incident]:
         """Return the incidents in which this node has found an end, or an end that did not hold."""
@@ -204,8 +198,8 @@ class Outbox:
         """Return True if the ends in an incident are about to be told. A relapse cancels those, and is no news."""
         if not incident.revision:
             return True
-        if not all(self._survey.responds(fact.witness) for fact in incident.uncleared if fact.outcome):
-            return False  # The witness may have told the end just before it stopped.
+        if incident.claimed_by:
+            return False
         if incident.lasting:
             return self.updates  # Without updates, an end may stay untold for weeks.
         return any(fact.ended >= incident.reported_at for fact in incident.facts)
@@ -268,6 +262,23 @@ class Outbox:
 
     # Runs
 
+    def claim_ends(self) -> bool:
+        """Record that this node is about to send the ends in its next report. Return True if that is a change."""
+        if not (self._messages and self._messages[0].ended):
+            return False
+        incident = self._messages[0].incident
+        if not incident.revision or incident.id in self._claims:
+            return False
+        self._claims[incident.id] = incident.claimed_by
+        self._ledger.put(replace(incident, claimed_by=self._name))
+        return True
+
+    def release_claims(self) -> None:
+        """Undo the claims of this turn that have led to no delivery."""
+        unsent = (one for one in self._ledger.told if one.id in self._claims and one.claimed_by == self._name)
+        self._ledger.put(*(replace(one, claimed_by=self._claims[one.id]) for one in unsent))
+        self._claims = {}
+
     def next_report(self) -> AlertReport | None:
         """Return the most urgent report."""
         if not self._messages:
@@ -278,7 +289,7 @@ class Outbox:
     def mark_sent(self, report: AlertReport, wall_time: float) -> None:
         """Record the picture that has been told."""
         message = report.message
-        incident = replace(report.incident, reported_at=int(wall_time))
+        incident = replace(report.incident, reported_at=int(wall_time), claimed_by="")
         self._tried_at.pop(incident.id, None)
         if message.state is State.OVER:
             incident = replace(incident, facts=())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import zlib
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -71,6 +72,12 @@ def test_copies_merge_alike_in_both_orders(one, other, expected):
     assert lasting(merged(one, other)) == set(expected)
 
 
+def test_a_claim_is_shared_and_two_at_once_merge_alike_in_both_orders():
+    one, other = (encoded(replace(incident("x", "a"), claimed_by=name)) for name in "mn")
+    assert merged(one).told[0].claimed_by == "m"
+    assert merged(one, other).told == merged(other, one).told == merged(other).told
+
+
 @pytest.mark.parametrize(
     "data",
     [
@@ -79,6 +86,7 @@ def test_copies_merge_alike_in_both_orders(one, other, expected):
         b"[1]",
         b"[" * 9999,
         *(STORED.replace(b'"a"', bad) for bad in (b"1", b'"\\ud800"', b'"%b"' % (b"a" * exchange.BYTES_MAX))),
+        STORED[:-2] + b',"claimed_by":[]}]',
         encoded(incident("x", "a")).replace(b"0,false", b"%d,false" % len(Resolution)),
     ],
     ids=len,
