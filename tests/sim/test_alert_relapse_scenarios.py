@@ -78,6 +78,32 @@ def test_a_relapse_cancels_an_all_clear_that_several_members_have_failed_to_send
 
 
 @pytest.mark.slow
+def test_failed_runs_that_overlap_leave_no_claim_behind(monkeypatch):
+    fleet = fleet_after("new a b c d e; wait 25; service b; wait 50; mail *")
+    with monkeypatch.context() as patch:
+        patch.setattr(alerts, "SCRIPT_S", 30.0)
+        apply(fleet, "service b; wait 480")
+    apply(fleet, "wait 60; service b; wait 60; mail; wait 30; calm")
+    assert [mail.document["state"] for mail in fleet.promises.mails] == ["begun", "over"]
+
+
+def test_an_interrupted_all_clear_is_not_repeated_in_a_short_pause_of_its_trouble():
+    fleet = fleet_after("updates; new a b y; wait 25; service y; wait 50; service y")
+    assert sender_of_good_news(fleet) == "a"
+    apply(fleet, "service y; kill a; start a; wait 15; service y; wait 3; service y; wait 60")
+    assert [mail.document["state"] for mail in fleet.promises.mails] == ["begun", "over", "update"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", "ad")
+def test_a_machine_in_a_boot_loop_sends_no_all_clear_about_itself(name):
+    loop = f"cut {name}; wait 50; start {name}; wait 8; " * 3
+    fleet = fleet_after(f"updates; new a b c d e; wait 25; {loop}wait 52; calm")
+    states = [mail.document["state"] for mail in fleet.promises.mails]
+    assert (states.count("begun"), states.count("over")) == (1, 1)
+
+
+@pytest.mark.slow
 def test_the_keepers_wait_for_the_slow_all_clear_of_another_candidate(monkeypatch):
     fleet = fleet_after(LATE_KEEPERS)
     monkeypatch.setattr(alerts, "SCRIPT_S", 25.0)

@@ -74,8 +74,12 @@ def recent(survey: Survey, message: Message) -> bool:
 
 
 def unsettled(survey: Survey, message: Message) -> bool:
-    """A member about which there is good news has another trouble that is not reported yet."""
-    return message.is_good_news and any(fact.topic.member in message.unsettled for fact in message.ended)
+    """A trouble has briefly returned since its end, or its member has another one that is not reported yet."""
+    if not message.is_good_news:
+        return False
+    sightings = survey.sightings.of(fact.topic for fact in message.ended)
+    has_returned = any(seen.is_new and not seen.episodes.is_over(survey.now) for seen in sightings)
+    return has_returned or any(fact.topic.member in message.unsettled for fact in message.ended)
 
 
 def recovering(survey: Survey, message: Message) -> bool:

@@ -61,7 +61,7 @@ class Outbox:
         self._revised: list[Incident] = []  # What this node has to change in the ledger.
         self._messages: list[Message] = []
         self._tried_at: dict[str, float] = {}  # By ID. A message that is always rejected must not block the others.
-        self._claims: dict[str, str] = {}  # For each ID that was claimed in this turn, its previous `claimed_by`.
+        self._claims: set[str] = set()  # The IDs that this node has claimed in this turn.
         keepers.merge_listeners.append(self._withdraw_drafts)
 
     def review(self) -> None:
@@ -109,6 +109,10 @@ class Outbox:
         other_ends = {Topic(fact.witness, IMPAIRED) for fact in recorded.values() if _may_be_path(fact)}
         return [seen for seen in sightings if seen.topic not in other_ends and seen.topic.mass not in recorded]
 
+    def _unsettled(self) -> set[str]:
+        """Return the members with a trouble that may soon be news."""
+        return {seen.topic.member for seen in self._pending if seen.is_shown} - {""}
+
     def _differences(self) -> Iterator[Message]:
         """Yield the messages that have something to say. All drafts go into one."""
         drafts = self._ledger.drafts
@@ -117,7 +121,7 @@ class Outbox:
             yield Message(State.UPDATE, joined, drafts, self._ended(joined, *drafts))
         elif drafts:
             yield Message(State.BEGUN, replace(drafts[0], facts=()), drafts, self._ended(*drafts))
-        unsettled = {seen.topic.member for seen in self._pending if seen.is_shown} - {""}
+        unsettled = self._unsettled()
         elsewhere = _Known()  # Both sides of a split may have told the same.
         told = (one for one in self._ledger.told if one is not joined)
         for incident in sorted(told, key=lambda one: any(fact.is_guess for fact in one.lasting)):
@@ -182,11 +186,12 @@ class Outbox:
         survey = self._survey
         incidents = self._ledger.open
         others = set(self._keepers.live_names()) - self._keepers.unable - {self._name} if incidents else ()
+        unsettled = self._unsettled()  # Once recorded, their ends could be sent by a member that does not see this.
 
         def revise(fact: Fact, may_resume: bool) -> Fact:
             if not fact.outcome:
                 may_end = fact.witness not in others or (has_turn and fact.topic.aspect != IMPAIRED)
-                return with_end(survey, fact) if may_end else fact
+                return with_end(survey, fact) if may_end and fact.topic.member not in unsettled else fact
             has_resumed = may_resume and not fact.is_cleared and survey.sightings.is_shown(fact.topic)
             return Fact(fact.topic, fact.group, self._name) if has_resumed else fact
 
@@ -267,17 +272,18 @@ class Outbox:
         if not (self._messages and self._messages[0].ended):
             return False
         incident = self._messages[0].incident
-        if not incident.revision or incident.id in self._claims:
+        # An earlier claim stays until a delivery, because a failure of this run says nothing about that one.
+        if not incident.revision or incident.claimed_by or incident.id in self._claims:
             return False
-        self._claims[incident.id] = incident.claimed_by
+        self._claims.add(incident.id)
         self._ledger.put(replace(incident, claimed_by=self._name))
         return True
 
     def release_claims(self) -> None:
         """Undo the claims of this turn that have led to no delivery."""
         unsent = (one for one in self._ledger.told if one.id in self._claims and one.claimed_by == self._name)
-        self._ledger.put(*(replace(one, claimed_by=self._claims[one.id]) for one in unsent))
-        self._claims = {}
+        self._ledger.put(*(replace(one, claimed_by="") for one in unsent))
+        self._claims.clear()
 
     def next_report(self) -> AlertReport | None:
         """Return the most urgent report."""
