@@ -3,7 +3,7 @@
 import pytest
 
 from tests.sim.histories import alerts
-from tests.sim.histories.mails import fleet_after
+from tests.sim.histories.mails import apply, fleet_after
 
 KINDS = ["", "updates; "]
 LATE_KEEPERS = "new w x y; wait 25; service y; wait 50; new a b c d e; wait 30; service y"
@@ -25,11 +25,6 @@ def sender_of_good_news(fleet):
         if mail := next((one for one in fleet.promises.mails[count:] if one.resolved), None):
             return mail.sender.name
     raise AssertionError("no good news was sent")
-
-
-def apply(fleet, history):
-    for step in history.split(";"):
-        fleet.apply(step)
 
 
 def is_reported(fleet, fact):

@@ -17,8 +17,12 @@ def mails_of(history, seed=1):
     return [mail.document | {"at": mail.at - 25} for mail in fleet.promises.mails]
 
 
-def fleet_after(history):
-    fleet = AlertFleet(new_world(1))
+def apply(fleet, history):
     for step in history.split(";"):
         fleet.apply(step)
+
+
+def fleet_after(history):
+    fleet = AlertFleet(new_world(1))
+    apply(fleet, history)
     return fleet
