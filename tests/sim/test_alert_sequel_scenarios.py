@@ -101,6 +101,12 @@ def test_the_end_of_an_outage_names_the_instance_of_the_same_member_that_is_stil
     assert fnmatch(mails[1]["summary"], "All clear: db is available; db is up on c; still open: c: db@80 is down*")
 
 
+def test_a_member_may_return_with_fewer_instances_and_still_be_down():
+    history = "updates; new a b; second b together; service a; wait 60; service b; wait 5; leave b; wait 90; start b"
+    mails = mails_of(f"{history}; service b; wait 35", 1903033)
+    assert fnmatch(mails[1]["summary"], "Trouble: web is still unavailable; *; web@81 is no longer on b")
+
+
 def test_a_member_leaves_the_news_of_its_own_return_to_others():
     history = "new a b; wait 60; new c d e f; mail a; service b; cut b; wait 90; start b; wait 12; service b; wait 8"
     check_alerts(f"{history}; cut b; wait 90", 800298)
