@@ -105,6 +105,7 @@ def test_a_member_may_return_with_fewer_instances_and_still_be_down():
     history = "updates; new a b; second b together; service a; wait 60; service b; wait 5; leave b; wait 90; start b"
     mails = mails_of(f"{history}; service b; wait 35", 1903033)
     assert fnmatch(mails[1]["summary"], "Trouble: web is still unavailable; *; web@81 is no longer on b")
+    assert mails[1]["open"] == []
 
 
 def test_a_member_leaves_the_news_of_its_own_return_to_others():
