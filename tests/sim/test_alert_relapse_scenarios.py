@@ -90,6 +90,13 @@ def test_an_interrupted_all_clear_is_not_repeated_in_a_short_pause_of_its_troubl
 
 
 @pytest.mark.slow
+def test_a_brief_relapse_of_one_member_does_not_delay_the_all_clear_for_another():
+    history = "new a b d e; wait 25; service b; service e; wait 60; service b; wait 300; service b; wait 3; service b"
+    fleet = fleet_after(f"{history}; wait 20; service e; wait 30")
+    assert [mail.document["state"] for mail in fleet.promises.mails] == ["begun", "over"]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("name", "ad")
 def test_a_machine_in_a_boot_loop_sends_no_all_clear_about_itself(name):
     loop = f"cut {name}; wait 50; start {name}; wait 8; " * 3

@@ -14,6 +14,7 @@ from gossipd.core.alerting.messages import Message, State
 from gossipd.core.alerting.sightings import GATHER_S, Sighting, are_returning
 from gossipd.core.alerting.survey import SETTLE_S, Survey
 from gossipd.core.alerting.topics import CONTACT, INSTANCE
+from gossipd.model.health.episodes import QUIET_S
 from gossipd.model.health.troubles import Trouble, TroubleCause
 
 RECOVERING_MEMBERS_MAX = 10  # The wait for further recoveries grows with the size of the incident up to this one.
@@ -74,11 +75,12 @@ def recent(survey: Survey, message: Message) -> bool:
 
 
 def unsettled(survey: Survey, message: Message) -> bool:
-    """A trouble has briefly returned since its end, or its member has another one that is not reported yet."""
+    """A trouble has only just returned after its end, or its member has another one that is not reported yet."""
     if not message.is_good_news:
         return False
     sightings = survey.sightings.of(fact.topic for fact in message.ended)
-    has_returned = any(seen.is_new and not seen.episodes.is_over(survey.now) for seen in sightings)
+    relapses = (seen.episodes for seen in sightings if seen.is_new)
+    has_returned = any(one.ended is None or survey.now < one.ended + QUIET_S for one in relapses)
     return has_returned or any(fact.topic.member in message.unsettled for fact in message.ended)
 
 
