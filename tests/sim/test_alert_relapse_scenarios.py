@@ -3,6 +3,7 @@
 import pytest
 
 from tests.sim.histories import alerts
+from tests.sim.histories.checker import check_alerts
 from tests.sim.histories.mails import apply, fleet_after
 
 KINDS = ["", "updates; "]
@@ -94,6 +95,15 @@ def test_a_brief_relapse_of_one_member_does_not_delay_the_all_clear_for_another(
     history = "new a b d e; wait 25; service b; service e; wait 60; service b; wait 300; service b; wait 3; service b"
     fleet = fleet_after(f"{history}; wait 20; service e; wait 30")
     assert [mail.document["state"] for mail in fleet.promises.mails] == ["begun", "over"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("step", "is_excused"), [("start", False), ("reinstall", True)])
+def test_a_relapse_is_told_unless_the_only_record_of_the_all_clear_is_lost(step, is_excused):
+    history = "new a b c; service c; mail b; wait 70; service c; stop_daemon a; cut b; wait 90; reboot c"
+    counts = check_alerts(f"{history}; {step} c; service c; start b; wait 115", 2004219)
+    assert counts["7 delivered, except: the record of an earlier all-clear was lost"] == is_excused
+    assert counts["7 delivered"]
 
 
 @pytest.mark.slow
