@@ -272,7 +272,8 @@ echo "${{BEGUN:-$(date +%s.%N)}} $status" >>{self._log}
     def running(self) -> Iterator[None]:
         """Run the balancer for the duration of the block.
 
-        It gets SIGTERM even if this process is killed, because nginx would otherwise leave its workers behind.
+        Its process group is then killed, because HAProxy loses a SIGTERM that arrives together with a reload. If this
+        process is killed, the balancer gets SIGTERM instead, because nginx would otherwise leave its workers behind.
         """
         command = f"{self.directory}/{self.program} {STARTS[self.program].format(self.directory)}"
         process = spawn(["setpriv", "--pdeathsig", "TERM", *command.split()], self.directory / "log", self.host.inside)
@@ -281,7 +282,8 @@ echo "${{BEGUN:-$(date +%s.%N)}} $status" >>{self._log}
             yield
             assert process.poll() is None, f"{self.program} ended:\n{(self.directory / 'log').read_text()}"
         finally:
-            process.terminate()
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
             process.wait(WAIT_S)
 
     def reloads(self) -> list[tuple[float, bool]]:
