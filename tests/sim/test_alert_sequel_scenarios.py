@@ -106,6 +106,7 @@ def test_a_member_may_return_with_fewer_instances_and_still_be_down():
     mails = mails_of(f"{history}; service b; wait 35", 1903033)
     assert fnmatch(mails[1]["summary"], "Trouble: web is still unavailable; *; web@81 is no longer on b")
     assert mails[1]["open"] == []
+    assert [(group["members"], group["reason"]) for group in mails[1]["resolved"]] == [(["b"], "web@81 is down")]
 
 
 def test_a_member_leaves_the_news_of_its_own_return_to_others():

@@ -18,6 +18,7 @@ from gossipd.core.swim.causes import Cause
 from gossipd.model.health.advice import Advice, advice_text, advise, command
 from gossipd.model.health.trouble_groups import TroubleGroup, group_troubles
 from gossipd.model.health.troubles import Trouble, TroubleCause, details_advice, first_few, traits_of
+from gossipd.model.services.tags import instance_id
 
 RECURS = "; this keeps happening"
 _OBSERVER = re.compile(r"\bthis (node|machine)\b")
@@ -103,7 +104,7 @@ def recorded_groups(facts: Iterable[Fact]) -> list[Described]:
     for group, topics in by_group.items():
         down = tuple(topic.service for topic in topics if topic.is_outage)
         if group.cause == OUTAGE and all(topic.aspect != OUTAGE for topic in topics):
-            group = group._replace(cause=TroubleCause.SERVICE, reason=group.reason.partition("; no instance")[0])
+            group = group._replace(cause=TroubleCause.SERVICE, reason=_reason_of_instances(group, topics))
         names = dict.fromkeys(topic.member for topic in topics if topic.member)
         if not any(topic.is_mass for topic in topics):
             group = group._replace(services=down) if group.services_down else group
@@ -112,6 +113,14 @@ def recorded_groups(facts: Iterable[Fact]) -> list[Described]:
                 group = group._replace(members=tuple(ordered), unnamed=0)
         groups.append(Described(group, [], topics))
     return groups
+
+
+def _reason_of_instances(outage: Reported, topics: Sequence[Topic]) -> str:
+    """Return the reason for a part of an outage. A member's other instances may be in another state."""
+    if not any(topic.place for topic in topics):
+        return outage.reason.partition("; no instance")[0]
+    ids = sorted({instance_id(topic.service, topic.place) for topic in topics})
+    return f"{first_few(ids)} {'is' if len(ids) == 1 else 'are'} down"
 
 
 def services_of(survey: Survey, names: Iterable[str]) -> list[str]:
