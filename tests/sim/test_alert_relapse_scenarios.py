@@ -83,6 +83,16 @@ def test_failed_runs_that_overlap_leave_no_claim_behind(monkeypatch):
     assert [mail.document["state"] for mail in fleet.promises.mails] == ["begun", "over"]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("lives_s", [0, 13])
+def test_a_failed_run_does_not_release_the_claim_of_one_that_overlaps_it(lives_s, monkeypatch):
+    monkeypatch.setattr(alerts, "SCRIPT_S", 15.0)
+    fleet = fleet_after("new a b c d e f y; wait 25; service y; wait 80; mail a b c d e y; service y")
+    assert sender_of_good_news(fleet) == "f"
+    apply(fleet, f"wait {lives_s}; cut f; wait 20; service y; mail; wait 240")
+    assert is_reported(fleet, ("instance", "y"))
+
+
 def test_an_interrupted_all_clear_is_not_repeated_in_a_short_pause_of_its_trouble():
     fleet = fleet_after("updates; new a b y; wait 25; service y; wait 50; service y")
     assert sender_of_good_news(fleet) == "a"

@@ -6,9 +6,11 @@ sent. It holds news until a run succeeds.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 from enum import IntEnum
 from functools import cached_property
+from itertools import chain
 from typing import NamedTuple
 
 from gossipd.core.alerting.topics import Topic
@@ -18,6 +20,7 @@ from gossipd.model.health.troubles import TroubleCause, traits_of
 NAMES_MAX = 8
 REASON_MAX = NAME_MAX
 """A recorded group has this many members and services, and this many characters. Its facts have the other names."""
+CLAIMS_MAX = 16
 
 
 class Reported(NamedTuple):
@@ -73,6 +76,23 @@ class Fact(NamedTuple):
         return self.group.cause == TroubleCause.ISOLATED
 
 
+class Claim(NamedTuple):
+    """Runs on several members may overlap, so each has a claim of its own."""
+
+    member: str
+    changes: int  # How often it has been taken or released.
+
+    @property
+    def is_held(self) -> bool:
+        return self.changes % 2 == 1
+
+
+def merged_claims(*sources: Iterable[Claim]) -> tuple[Claim, ...]:
+    """Return the latest claim of each member. If there are too many, released ones are dropped first."""
+    latest = {claim.member: claim for claim in sorted(chain(*sources))}
+    return tuple(sorted(latest.values(), key=lambda claim: not claim.is_held)[:CLAIMS_MAX])
+
+
 @dataclass(frozen=True)
 class Incident:
     id: str
@@ -83,8 +103,19 @@ class Incident:
     facts: tuple[Fact, ...] = ()  # Without any, it is closed.
     # For a draft, the members that may have been across a split from its witness, or None if any may have been.
     other_side: tuple[str, ...] | None = None
-    # The member that has begun to send the ends and has not recorded a result. The reader may thus have got them.
-    claimed_by: str = ""
+    claims: tuple[Claim, ...] = ()
+
+    @property
+    def claimants(self) -> list[str]:
+        """The members that have begun to send the ends and have recorded no result. The reader may have got them."""
+        return [claim.member for claim in self.claims if claim.is_held]
+
+    def with_claims(self, members: Iterable[str], *, is_held: bool) -> Incident:
+        """Return a copy in which these members have taken or released their claims."""
+        known = {claim.member: claim for claim in self.claims}
+        claims = (known.get(name, Claim(name, 0)) for name in members)
+        changed = (Claim(one.member, one.changes + 1) for one in claims if one.is_held != is_held)
+        return replace(self, claims=merged_claims(self.claims, changed))
 
     @cached_property
     def lasting(self) -> list[Fact]:

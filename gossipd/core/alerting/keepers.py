@@ -62,7 +62,7 @@ class Keepers:
     def exchange(self, now: float, out: list[Effect]) -> None:
         """Start to merge the ledger with those of the keepers, and of candidates that may be sending good news."""
         node = self._node
-        senders = [one.claimed_by for one in self._ledger.told if self.candidates.get(one.claimed_by)]
+        senders = [name for one in self._ledger.told for name in one.claimants if self.candidates.get(name)]
         names = dict.fromkeys(self.live_names()[:KEEPERS] + senders[:KEEPERS])
         self._asked = [one for name in names if name != node.name and (one := node.member(name))]
         self._replies = {}

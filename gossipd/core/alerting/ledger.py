@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from gossipd.core.alerting.incidents import Fact, Incident
+from gossipd.core.alerting.incidents import Fact, Incident, merged_claims
 from gossipd.core.alerting.ledger_format import decode_ledger, encode_ledger
 from gossipd.core.alerting.topics import TOPICS_MAX
 
@@ -77,10 +77,11 @@ def merged_facts(*sources: Iterable[Fact]) -> tuple[Fact, ...]:
 
 
 def _merge_copies(own: Incident, other: Incident) -> Incident:
-    loser, winner = sorted(
-        (other, own), key=lambda one: (one.revision, not one.facts, one.version, one.claimed_by, one.facts)
-    )
-    if own == other or not (winner.facts and loser.revision):
+    if own == other:
+        return own
+    loser, winner = sorted((other, own), key=lambda one: (one.revision, not one.facts, one.version, one.facts))
+    winner = replace(winner, claims=merged_claims(own.claims, other.claims))
+    if not (winner.facts and loser.revision):
         return winner
     # Each side of a split may have sent an update.
     facts = merged_facts(winner.facts, loser.facts) if loser.revision > 1 else winner.facts

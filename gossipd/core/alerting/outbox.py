@@ -203,7 +203,7 @@ class Outbox:
         """Return True if the ends in an incident are about to be told. A relapse cancels those, and is no news."""
         if not incident.revision:
             return True
-        if incident.claimed_by:
+        if incident.claimants:
             return False
         if incident.lasting:
             return self.updates  # Without updates, an end may stay untold for weeks.
@@ -272,17 +272,17 @@ class Outbox:
         if not (self._messages and self._messages[0].ended):
             return False
         incident = self._messages[0].incident
-        # An earlier claim stays until a delivery, because a failure of this run says nothing about that one.
-        if not incident.revision or incident.claimed_by or incident.id in self._claims:
+        # A claim from before a restart stays until a delivery, because a failure now says nothing about that run.
+        if not incident.revision or self._name in incident.claimants or incident.id in self._claims:
             return False
         self._claims.add(incident.id)
-        self._ledger.put(replace(incident, claimed_by=self._name))
+        self._ledger.put(incident.with_claims([self._name], is_held=True))
         return True
 
     def release_claims(self) -> None:
         """Undo the claims of this turn that have led to no delivery."""
-        unsent = (one for one in self._ledger.told if one.id in self._claims and one.claimed_by == self._name)
-        self._ledger.put(*(replace(one, claimed_by="") for one in unsent))
+        unsent = (one for one in self._ledger.told if one.id in self._claims and self._name in one.claimants)
+        self._ledger.put(*(one.with_claims([self._name], is_held=False) for one in unsent))
         self._claims.clear()
 
     def next_report(self) -> AlertReport | None:
@@ -295,7 +295,8 @@ class Outbox:
     def mark_sent(self, report: AlertReport, wall_time: float) -> None:
         """Record the picture that has been told."""
         message = report.message
-        incident = replace(report.incident, reported_at=int(wall_time), claimed_by="")
+        incident = report.incident.with_claims(report.incident.claimants, is_held=False)
+        incident = replace(incident, reported_at=int(wall_time))
         self._tried_at.pop(incident.id, None)
         if message.state is State.OVER:
             incident = replace(incident, facts=())

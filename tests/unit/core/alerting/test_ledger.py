@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 import zlib
-from dataclasses import replace
 from random import Random
 
 import pytest
 
 from gossipd.core.alerting import ledger as limits
-from gossipd.core.alerting.incidents import NAMES_MAX, REASON_MAX, Fact, Incident, Reported, Resolution
+from gossipd.core.alerting.incidents import CLAIMS_MAX, NAMES_MAX, REASON_MAX, Fact, Incident, Reported, Resolution
 from gossipd.core.alerting.ledger import Ledger
 from gossipd.core.alerting.topics import IMPAIRED, TOPICS_MAX, Topic
 from gossipd.core.serf import ledger_exchange as exchange
@@ -73,9 +72,23 @@ def test_copies_merge_alike_in_both_orders(one, other, expected):
 
 
 def test_a_claim_is_shared_and_two_at_once_merge_alike_in_both_orders():
-    one, other = (encoded(replace(incident("x", "a"), claimed_by=name)) for name in "mn")
-    assert merged(one).told[0].claimed_by == "m"
-    assert merged(one, other).told == merged(other, one).told == merged(other).told
+    one, other = (encoded(incident("x", "a").with_claims([name], is_held=True)) for name in "mn")
+    assert merged(one).told[0].claimants == ["m"]
+    assert merged(one, other).told == merged(other, one).told
+    assert merged(one, other).told[0].claimants == ["m", "n"]
+
+
+def test_a_release_from_an_outdated_copy_ends_only_its_own_claim():
+    own = incident("x", "a").with_claims(["m"], is_held=True)
+    both, released = encoded(own.with_claims(["n"], is_held=True)), encoded(own.with_claims(["m"], is_held=False))
+    assert merged(both, released).told[0].claimants == merged(released, both).told[0].claimants == ["n"]
+
+
+def test_released_claims_make_room_for_a_new_one():
+    names = [f"m{number}" for number in range(CLAIMS_MAX)]
+    full = incident("x", "a").with_claims(names, is_held=True).with_claims(names, is_held=False)
+    (one,) = merged(encoded(full), encoded(incident("x", "a").with_claims(["n"], is_held=True))).told
+    assert (one.claimants, len(one.claims)) == (["n"], CLAIMS_MAX)
 
 
 @pytest.mark.parametrize(
@@ -86,7 +99,7 @@ def test_a_claim_is_shared_and_two_at_once_merge_alike_in_both_orders():
         b"[1]",
         b"[" * 9999,
         *(STORED.replace(b'"a"', bad) for bad in (b"1", b'"\\ud800"', b'"%b"' % (b"a" * exchange.BYTES_MAX))),
-        STORED[:-2] + b',"claimed_by":[]}]',
+        STORED[:-2] + b',"claims":[[[],1]]}]',
         encoded(incident("x", "a")).replace(b"0,false", b"%d,false" % len(Resolution)),
     ],
     ids=len,
