@@ -90,6 +90,14 @@ def test_an_all_clear_lists_no_outage_of_its_own_as_open(history, seed):
     check_alerts(history, seed)
 
 
+@pytest.mark.slow
+def test_both_sides_of_a_split_may_send_an_overdue_alert_with_different_news():
+    history = "new a b; kill b; mail *; wait 60; new c; new d; wait 35; split d; service c; wait 15; mail; wait 45"
+    mails = mails_of(history, 2101310)
+    assert [mail["state"] for mail in mails if mail["id"] == mails[0]["id"]][:3] == ["begun", "begun", "over"]
+    assert fnmatch(mails[3]["summary"], "All clear: a has recovered *; still open: db is unavailable; *")
+
+
 @pytest.mark.parametrize("preparation", ["", "drain a; wait 3;"])
 def test_a_lone_member_also_names_one_that_is_overdue_after_a_reboot(preparation):
     mails = mails_of(f"updates; {START}{preparation} reboot a; wait 3; cut b; wait 150")
