@@ -58,6 +58,7 @@ def test_neither_does_one_whose_peers_have_been_upgraded(monkeypatch):
     assert views(world, "e") == {"b": "failed"}
 
 
+@pytest.mark.slow
 def test_neither_does_one_that_was_suspended():
     history = "new a b c e; wait 5; split b; pause b 300; wait 20; leave e; wait 270; heal; wait 90; new d"
     assert views(play(f"{history}; wait 60", tombstone_timeout_s=100), "e") == {"b": "failed"}
@@ -88,6 +89,7 @@ def test_a_failure_that_no_member_has_seen_is_passed_on():
     assert views(world, "c") == dict.fromkeys("abd", "failed")
 
 
+@pytest.mark.slow
 def test_the_only_witness_of_a_leave_corrects_all_others_within_a_minute():
     others = "a b d e f g h i j k"
     history = f"new {others} c l; wait 5; cut {others}; wait 20; stop c; wait 5; cut l; start {others}; wait 40"
@@ -108,6 +110,7 @@ def merged(*states, dialled_by=None, **settings):
     return bench.serf
 
 
+@pytest.mark.slow
 def test_the_list_and_the_push_pulls_are_bounded():
     serf = merged(*(failures([f"{batch}-{number}" for number in range(1000)]) for batch in range(5)))
     assert len(serf.departures.failed) == LISTED_MAX

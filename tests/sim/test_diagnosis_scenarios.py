@@ -220,6 +220,7 @@ def test_two_machines_with_the_same_address_both_know_it():
     assert answer(status(world, "n0")) == ["advertise twin"]
 
 
+@pytest.mark.slow
 def test_a_member_learns_from_the_others_that_a_clone_uses_its_name():
     world = new_cluster(seed=1)
     world.add("clone", name=SICK)
@@ -283,6 +284,7 @@ def test_status_shows_a_members_own_trouble_and_its_end_at_once():
     assert status(world, "n0") == []
 
 
+@pytest.mark.slow
 def test_a_slow_node_gets_no_background_checks_and_few_pings_from_status():
     world = new_cluster(seed=1)
     world.slow(SICK, 0.1)

@@ -31,7 +31,7 @@ from tests.sim.run import Settings
 from tests.sim.scenarios import play
 from tests.sim.test_scenarios import passing_run
 from tests.support.serf import replay
-from tests.support.slow import sized
+from tests.support.slow import first_is_quick, sized
 
 SEEDS = range(1, sized(25, 150) + 1)
 
@@ -255,7 +255,7 @@ def test_a_known_fault_is_fixed_and_the_checker_notices_its_return(monkeypatch, 
 
 @pytest.mark.parametrize(
     "history",
-    [
+    first_is_quick(
         "new a; event a; restart a; event a",
         "new a b; event a; wait 3; event b",
         "new a b c; wait 5; split a; wait 20; event a; event b; event b; new d; wait 5; event a",
@@ -265,7 +265,7 @@ def test_a_known_fault_is_fixed_and_the_checker_notices_its_return(monkeypatch, 
         "new a b c; wait 5; event a; drain b; stop c; wait 1; cut a; start a",
         "new a b c; wait 5; split c; wait 20; new d e f; wait 5; move f; event e",
         "new a b c; stop a; leave b; split c; replace a d; reinstall b; restart d; wait 5; event d; wait 3; kill b",
-    ],
+    ),
     ids=[
         "a cluster of one",
         "founders",
@@ -283,7 +283,10 @@ def test_a_history_ends_right(history):
 
 @pytest.mark.parametrize("mode", ["wait 0", "delay_tags"])
 @pytest.mark.parametrize(
-    "crash", ["kill a; start a", "cut a b c; wait 5; start a c; wait 20; start b", "kill a; stop b; wait 5; start a"]
+    "crash",
+    first_is_quick(
+        "kill a; start a", "cut a b c; wait 5; start a c; wait 20; start b", "kill a; stop b; wait 5; start a"
+    ),
 )
 def test_a_crash_with_unsaved_tags_of_peers_ends_right(mode, crash):
     world = checker.new_world(1)

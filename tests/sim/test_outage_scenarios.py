@@ -37,6 +37,7 @@ def median_of(fact, runs):
     return median(number(run, fact) for run in runs)
 
 
+@pytest.mark.slow
 def test_a_lost_rack_is_soon_known_to_all():
     assert number(passing_run("third-lost"), "all_know_after_s") <= 9.0
 

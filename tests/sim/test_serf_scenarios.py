@@ -100,7 +100,7 @@ def test_old_events_are_not_heard_again_after_a_restart_from_a_snapshot(seed: in
     passing_run("clocks-kept", seed=seed)
 
 
-@pytest.mark.parametrize(("nodes", "seed"), [(2, 1), (20, 1), slow(20, 2), slow(50, 1)])
+@pytest.mark.parametrize(("nodes", "seed"), [(2, 1), slow(20, 1), slow(20, 2), slow(50, 1)])
 def test_a_cluster_that_went_down_as_one_comes_back_by_its_snapshots(nodes: int, seed: int) -> None:
     assert number(passing_run("all-down", nodes=nodes, seed=seed), "whole_again_after_s") < 5.0
 

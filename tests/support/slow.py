@@ -22,6 +22,11 @@ def sized(usual: T, soak: T) -> T:
     return soak if IS_SOAK else usual
 
 
+def first_is_quick(*cases: object) -> list[object]:
+    """Return the values of one parameter, of which `make test` runs only the first."""
+    return [cases[0], *map(slow, cases[1:])]
+
+
 def seeds(count: int) -> list[object]:
     """Return the seeds from 1 to `count`, of which `make test` runs only the first."""
-    return [1, *map(slow, range(2, count + 1))]
+    return first_is_quick(*range(1, count + 1))

@@ -37,6 +37,7 @@ from gossipd.daemon.state.snapshot import SnapshotWriter
 from gossipd.errors import CommandError
 from tests.support.commands import outcome_of
 from tests.support.memory import MemoryNetwork
+from tests.support.slow import first_is_quick
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.daemon.gossip.test_join import Names
 from tests.unit.daemon.test_cluster import Daemon
@@ -795,7 +796,7 @@ async def replace_n3(start: Start, after_s: float) -> list[Machine]:
 
 
 @pytest.mark.parametrize("is_forgotten", [False, True])
-@pytest.mark.parametrize("after_s", [0, 10, 29, 60])
+@pytest.mark.parametrize("after_s", first_is_quick(0, 10, 29, 60))
 @in_virtual_time
 async def test_an_invitee_takes_the_place_of_a_failed_member_at_another_address(after_s, is_forgotten):
     async with machines() as start:

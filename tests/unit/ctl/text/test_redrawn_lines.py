@@ -7,6 +7,7 @@ from time import process_time
 import pytest
 
 from gossipd.ctl.text.redrawn_lines import compact, flatten, flatten_unfinished
+from tests.support.slow import first_is_quick
 
 LINES = [
     (
@@ -43,7 +44,9 @@ def test_a_line_can_be_compacted_anywhere(line, shown):
     assert {flatten(compact(line[:cut]) + line[cut:]) for cut in range(len(line) + 1)} == {shown}
 
 
-@pytest.mark.parametrize("unit", ["\rx", "x\x1b[2K", "x\x1b[1K", "\u0301", "\x1b7", "\x1b[1", "\t", "\r語"])
+@pytest.mark.parametrize(
+    "unit", first_is_quick("\rx", "x\x1b[2K", "x\x1b[1K", "\u0301", "\x1b7", "\x1b[1", "\t", "\r語")
+)
 def test_the_cost_is_linear(unit):
     def cost_s(count):
         line = "x" * count + "\r" + unit * count + "."

@@ -14,7 +14,7 @@ from gossipd.daemon.dns.current_zones import HOLD_S
 from gossipd.daemon.member_list_readiness import RETURN_TIMEOUT_S
 from gossipd.model.members.stops import Stop, StopKind
 from tests.support.name_server import look_up, provider, summary
-from tests.support.slow import sized
+from tests.support.slow import seeds, sized
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.api.fakes import DOWN, WEB, blob_of, read_response, request, running, web
 
@@ -218,7 +218,7 @@ async def test_a_long_answer_is_whole_and_few_are_cached():
         assert len(api.server._view._bodies) == BODIES_MAX
 
 
-@pytest.mark.parametrize("seed", sized([1, 2], [1, 2, 3, 4]))
+@pytest.mark.parametrize("seed", seeds(sized(2, 4)))
 @in_virtual_time
 async def test_after_any_changes_the_api_agrees_with_dns_and_equal_indexes_mean_equal_answers(seed):
     rng = Random(seed)

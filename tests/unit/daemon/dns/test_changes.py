@@ -22,6 +22,7 @@ from gossipd.model.members.stops import Stop, StopKind
 from gossipd.model.services.catalog import Catalog, instances_of, serving_providers, undrained
 from tests.support.name_server import WEB, look_up, provider, providers, query, summary, zones_of
 from tests.support.operations import lines_run
+from tests.support.slow import seeds
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.dns.fakes import Cluster
 
@@ -59,7 +60,7 @@ def content(zones):
     return web.code, web.records, list(web.locations), addresses
 
 
-@pytest.mark.parametrize("seed", range(1, 21))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_after_any_changes_the_instances_are_those_of_a_generated_file_and_the_zones_are_as_if_new(seed):
     rng = Random(seed)
     followed = Catalog([], services_of)
