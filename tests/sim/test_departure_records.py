@@ -110,7 +110,6 @@ def merged(*states, dialled_by=None, **settings):
     return bench.serf
 
 
-@pytest.mark.slow
 def test_the_list_and_the_push_pulls_are_bounded():
     serf = merged(*(failures([f"{batch}-{number}" for number in range(1000)]) for batch in range(5)))
     assert len(serf.departures.failed) == LISTED_MAX
