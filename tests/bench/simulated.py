@@ -27,7 +27,7 @@ from tests.sim.world import World
 
 SIZES = (100, 1000, 5000)
 RULES: dict[str, Mapping[str, object]] = {"memberlist": MEMBERLIST_RULES, "gossipd": {"background_checks": False}}
-MINUTES = 40.0  # The time limit. The default sizes need about 25 minutes on two cores.
+MINUTES = 40.0  # The time limit. The default sizes need about 30 minutes on two cores.
 SEED = 1
 WARM_UP_S = 1.0  # All nodes have begun to probe by then.
 SPREAD_S_MAX = 3.0  # The longest wait for an event or for the responses to a query.
