@@ -2,14 +2,21 @@
 
 Events only say when to look again. The result always comes from a whole list, so a lost event leaves nothing behind.
 Paths have no version, because engines drop old versions.
+
+An engine that restarts sends no event when its containers end, and gives their ports to others before it answers again.
+While there is no answer, `ended` therefore finds out without the engine which containers of the last list are gone.
 """
 
 from __future__ import annotations
 
 import json
+import os
+import select
+import signal
 import socket
-from collections.abc import Collection, Iterator
-from contextlib import closing, contextmanager
+import time
+from collections.abc import Callable, Collection, Iterator
+from contextlib import closing, contextmanager, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPResponse
 from math import inf
@@ -18,9 +25,13 @@ from urllib.parse import quote
 
 SERVICE_LABEL = "gossipd.service"
 ERROR_KEY = "gossipd.error"  # A container that cannot be inspected has only this key and its name.
+OWNER_KEY = "gossipd.owner"  # This has the details of the container whose network a container uses.
 TIMEOUT_S = 15.0
+WATCH_S = 0.1  # While the engine does not answer, the processes of its containers are looked up this often.
+OWNERS_MAX = 4  # A container may use the network of one that uses another's, and so on.
 RESPONSE_BYTES_MAX = 16 << 20  # This applies to each event too.
 REINSPECT_S = 60.0  # Podman's list does not show a change of health. It logs each request, so these should be rare.
+_RELOAD_SIGNALS = {str(signal.Signals[f"SIG{name}"].value): name for name in ("HUP", "USR1", "USR2", "WINCH")}
 
 Json = dict[str, Any]
 MALFORMED = ValueError, LookupError, TypeError, AttributeError, RecursionError
@@ -38,12 +49,46 @@ class _Inspected(NamedTuple):
 
 
 class Engine:
+    """`changes` runs in one thread, and the other methods in another."""
+
     def __init__(self, path: str) -> None:
         self.path = path
         self._inspected: dict[str, _Inspected] = {}
+        self._listed: list[Json] = []  # The last list, with the exits that `ended` has found.
+        self._running: dict[str, Json] = {}  # The containers in it that run, and the owners of their networks.
+        self._pids: dict[str, int] = {}  # Their main processes, unless those are in another PID namespace.
+        self._killed: set[str] = set()  # Those that had got a signal to stop when the events ended.
+        self._meanwhile: Callable[[], None] = lambda: None
 
-    def containers(self, changed: Collection[str], now: float) -> list[Json]:
-        """Return the details of all labelled containers. `changed` has IDs from events. Raises EngineError."""
+    def containers(
+        self, changed: Collection[str], now: float, meanwhile: Callable[[], None] = lambda: None
+    ) -> list[Json]:
+        """Return the details of all labelled containers. `changed` has IDs from events. Raises EngineError.
+
+        `meanwhile` is called every WATCH_S while a response is awaited.
+        """
+        self._meanwhile = meanwhile
+        killed = self._killed.copy()
+        self._listed = [*map(self._with_owner, self._inspect_all(changed, now))]
+        self._killed -= killed
+        running = (one for details in self._listed for one in _with_its_owner(details) if is_running(one))
+        self._running = {one["Id"]: one for one in running}
+        self._pids = {id: pid for id, one in self._running.items() if _exists(pid := one["State"].get("Pid"))}
+        return self._listed
+
+    def ended(self) -> list[Json] | None:
+        """Return the last list anew if further containers in it have ended, without asking the engine."""
+        gone = {id for id in self._running if (not _exists(self._pids[id]) if id in self._pids else id in self._killed)}
+        if not gone:
+            return None
+        self._running = {id: one for id, one in self._running.items() if id not in gone}
+        self._listed = [
+            details if gone.isdisjoint(one.get("Id") for one in _with_its_owner(details)) else _as_exited(details)
+            for details in self._listed
+        ]
+        return self._listed
+
+    def _inspect_all(self, changed: Collection[str], now: float) -> list[Json]:
         known, self._inspected = self._inspected, {}  # After a failure, all are inspected again.
         with self._get(f"/containers/json?all=true&{_filter(label=SERVICE_LABEL)}") as response:
             labelled = (one for one in _read(response) if SERVICE_LABEL in (one["Labels"] or ()))
@@ -54,46 +99,125 @@ class Engine:
             if earlier and id not in changed and now < earlier.at + REINSPECT_S:
                 self._inspected[id] = earlier
                 continue
-            with self._get(f"/containers/{quote(id, safe='')}/json") as response:
-                if response.status == HTTPStatus.OK:
-                    self._inspected[id] = _Inspected(summary, now, dict(_read(response)))
-                elif response.status == HTTPStatus.NOT_FOUND:
-                    continue
-                elif earlier:  # The list shows that it still runs as before.
-                    self._inspected[id] = earlier._replace(at=-inf)
-                else:
-                    damaged.append({"Name": summary["name"], ERROR_KEY: f"HTTP status {response.status}"})
+            status, details = self._inspect(id)
+            if status == HTTPStatus.OK:
+                self._inspected[id] = _Inspected(summary, now, details)
+            elif status == HTTPStatus.NOT_FOUND:
+                continue
+            elif earlier:  # The list shows that it still runs as before.
+                self._inspected[id] = earlier._replace(at=-inf)
+            else:
+                damaged.append({"Name": summary["name"], ERROR_KEY: f"HTTP status {status}"})
         return [one.details for one in self._inspected.values()] + damaged
 
+    def _inspect(self, id: str) -> tuple[int, Json]:
+        """Return the status of the response, and the details if that is OK."""
+        with self._get(f"/containers/{quote(id, safe='')}/json") as response:
+            return response.status, dict(_read(response)) if response.status == HTTPStatus.OK else {}
+
+    def _with_owner(self, details: Json) -> Json:
+        """Add the owner of a container's network. No list shows its changes, so it is inspected each time."""
+        owner = details
+        for _ in range(OWNERS_MAX):
+            if id := owner_id(owner):
+                owner = self._inspect(id)[1]
+        return details | {OWNER_KEY: owner} if owner and owner is not details else details
+
     def changes(self) -> Iterator[str]:
-        """Yield "" on connecting, and then the ID of each container that may have changed. Raises EngineError."""
-        # Podman's filter for events matches no label without a value.
-        with self._get(f"/events?{_filter(type='container')}", timeout_s=None) as response:
-            _require_success(response)
-            yield ""
-            while line := response.readline(RESPONSE_BYTES_MAX):
-                event = json.loads(line)
-                id = event["Actor"]["ID"]
-                known = self._inspected.get(id)
-                is_labelled = known or SERVICE_LABEL in (event["Actor"].get("Attributes") or ())
-                if is_labelled and not _is_routine(event, known):
-                    yield id
+        """Yield the ID of each container that may have changed, and "" when the events begin and end.
+
+        Raises EngineError if they do not begin.
+        """
+        is_following = False
+        killed = set()
+        try:
+            # Podman's filter for events matches no label without a value.
+            with self._get(f"/events?{_filter(type='container')}", is_endless=True) as response:
+                _require_success(response)
+                is_following = True
+                yield ""
+                while line := response.readline(RESPONSE_BYTES_MAX):
+                    event = json.loads(line)
+                    id = event["Actor"]["ID"]
+                    running = self._running.get(id)
+                    if running and _is_stop_signal(event, running):
+                        killed.add(id)
+                    elif event["Action"] in ("start", "destroy", "remove"):
+                        killed.discard(id)
+                    is_labelled = id in self._inspected or SERVICE_LABEL in (event["Actor"].get("Attributes") or ())
+                    if (running or is_labelled) and not _is_routine(event, running):
+                        yield id
+        except EngineError:
+            if not is_following:
+                raise
+        self._killed.update(killed)
+        yield ""
 
     @contextmanager
-    def _get(self, target: str, timeout_s: float | None = TIMEOUT_S) -> Iterator[HTTPResponse]:
+    def _get(self, target: str, is_endless: bool = False) -> Iterator[HTTPResponse]:
         """Send a request. Errors in the block become EngineError too."""
-        try:
-            with closing(HTTPConnection("localhost")) as connection:
+        with closing(HTTPConnection("localhost")) as connection:
+            with _as_engine_error():
                 connection.sock = socket.socket(socket.AF_UNIX)
-                connection.sock.settimeout(timeout_s)
+                connection.sock.settimeout(None if is_endless else TIMEOUT_S)
                 connection.sock.connect(self.path)
                 connection.request("GET", target, headers={"Connection": "close"})
-                with connection.getresponse() as response:
-                    yield response
-        except OSError as error:
-            raise EngineError(error.strerror or str(error)) from None
-        except (HTTPException, *MALFORMED):
-            raise EngineError("the response is incomplete, or not that of Docker or Podman") from None
+            deadline = time.monotonic() + TIMEOUT_S
+            # With socket activation, a request waits for as long as the engine takes to start.
+            while not is_endless and not select.select([connection.sock], [], [], WATCH_S)[0]:
+                self._meanwhile()
+                if time.monotonic() > deadline:
+                    raise EngineError("timed out")
+            with _as_engine_error(), connection.getresponse() as response:
+                yield response
+
+
+@contextmanager
+def _as_engine_error() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise EngineError(error.strerror or str(error)) from None
+    except (HTTPException, *MALFORMED):
+        raise EngineError("the response is incomplete, or not that of Docker or Podman") from None
+
+
+def is_running(details: Json) -> bool:
+    """Return True if a container has a process, and therefore its ports."""
+    with suppress(*MALFORMED):
+        return isinstance(details["Id"], str) and details["State"]["Status"] in ("running", "paused")
+    return False
+
+
+def owner_id(details: Json) -> str:
+    """Return the container whose network a container uses, as with `network_mode: service:NAME`, or ""."""
+    with suppress(*MALFORMED):
+        kind, _, id = details["HostConfig"]["NetworkMode"].partition(":")
+        return id if kind == "container" else ""
+    return ""
+
+
+def _with_its_owner(details: Json) -> list[Json]:
+    return [details, details[OWNER_KEY]] if OWNER_KEY in details else [details]
+
+
+def _as_exited(details: Json) -> Json:
+    return details | {"State": {"Status": "exited", "ExitCode": 0}}
+
+
+def _exists(pid: object) -> bool:
+    """Return True if there is such a process. This needs no permission, and works where /proc hides it."""
+    with suppress(ProcessLookupError, OverflowError):
+        return isinstance(pid, int) and pid > 0 and os.getpgid(pid) >= 0
+    return False
+
+
+def _is_stop_signal(event: Json, details: Json) -> bool:
+    """Return True for the event `kill`, unless its signal is one that makes a server reload or reopen its files."""
+    number = (event["Actor"].get("Attributes") or {}).get("signal")
+    stop_signal = str(details["Config"].get("StopSignal")).upper().removeprefix("SIG")
+    is_reload = number in _RELOAD_SIGNALS and stop_signal not in (number, _RELOAD_SIGNALS[number])
+    return event["Action"] == "kill" and not is_reload
 
 
 def health_of(details: Json) -> str:
@@ -101,11 +225,11 @@ def health_of(details: Json) -> str:
     return (details["State"].get("Health") or {}).get("Status") or ""
 
 
-def _is_routine(event: Json, known: _Inspected | None) -> bool:
+def _is_routine(event: Json, known: Json | None) -> bool:
     """Return True for the events that every run of a HEALTHCHECK causes."""
     action: str = event["Action"]
     if known and action == "health_status":
-        return event.get("HealthStatus") == health_of(known.details)
+        return event.get("HealthStatus") == health_of(known)
     return action.startswith("exec")
 
 

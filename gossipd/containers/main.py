@@ -22,7 +22,7 @@ from gossipd.base.boot import booted_at
 from gossipd.base.text import printable
 from gossipd.config.service_lists import read_list
 from gossipd.config.source import read_json
-from gossipd.containers.engine import Engine, EngineError, Json
+from gossipd.containers.engine import WATCH_S, Engine, EngineError, Json
 from gossipd.containers.listing import listing
 from gossipd.errors import ConfigError
 from gossipd.files.writer import remove_file, write_file
@@ -38,7 +38,7 @@ FILE_MODE = 0o644
 
 
 class Output:
-    """The file. While the engine does not answer, it keeps its services, because containers may outlive the engine."""
+    """The file. While the engine does not answer, it keeps the containers that have not ended."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -53,13 +53,20 @@ class Output:
     def update(self, engine: Engine, changed: Collection[str], now: float) -> bool:
         """List the containers, and return True if the engine has answered. Raises OSError."""
         try:
-            self._write(*listing(engine.containers(changed, now), self._services), now)
+            containers = engine.containers(changed, now, lambda: self.hold_ended(engine, now))
+            self._write(*listing(containers, self._services), now)
         except EngineError as error:
+            self.hold_ended(engine, now)
             self._write(
                 self._services, [f"cannot list the containers at {engine.path}: {error}; check the engine"], now
             )
             return False
         return True
+
+    def hold_ended(self, engine: Engine, now: float) -> None:
+        """Take out the containers that have ended since the engine's last answer. Raises OSError."""
+        if containers := engine.ended():
+            self._write(listing(containers, self._services)[0], self._problems, now)
 
     def _write(self, services: list[Json], problems: list[str], now: float) -> None:
         is_unchanged = (services, problems) == (self._services, self._problems)
@@ -82,11 +89,16 @@ def follow(engine: Engine, output: Output) -> None:
     changed: set[str] = set()
     settling: set[str] = set()
     while True:
-        pause_s = RELIST_S if output.update(engine, changed | settling, time.monotonic()) else RETRY_S
+        while not output.update(engine, changed | settling, time.monotonic()):
+            for _ in range(round(RETRY_S / WATCH_S)):
+                time.sleep(WATCH_S)
+                output.hold_ended(engine, time.monotonic())
+            for _ in range(events.qsize()):  # After a failure, all containers are inspected anyway.
+                events.get()
         settling = changed
         changed = set()
         with suppress(Empty):
-            changed.add(events.get(timeout=SETTLE_S if settling else pause_s))
+            changed.add(events.get(timeout=SETTLE_S if settling else RELIST_S))
             time.sleep(PAUSE_S)
             changed.update(events.get() for _ in range(events.qsize()))
 

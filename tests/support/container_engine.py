@@ -10,7 +10,7 @@ from contextlib import suppress
 from http.server import BaseHTTPRequestHandler
 from queue import SimpleQueue
 from socketserver import ThreadingUnixStreamServer
-from threading import Thread
+from threading import Event, Thread
 
 from tests.support.paths import ROOT
 
@@ -55,6 +55,8 @@ class StandInEngine(ThreadingUnixStreamServer):
         self.streams = []
         self.damaged = set()
         self.response = b""
+        self.is_ready = Event()  # Until then, requests wait, as they do at the socket that systemd holds for Docker.
+        self.is_ready.set()
 
     def __enter__(self):
         Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
@@ -64,11 +66,16 @@ class StandInEngine(ThreadingUnixStreamServer):
         self.shutdown()
         self.server_close()
         os.unlink(self.server_address)
-        for stream in self.streams:
-            stream.put(None)
+        self.is_ready.set()
+        self.end_events()
 
-    def send(self, action, details, **fields):
-        actor = {"ID": details["Id"], "Attributes": details["Config"]["Labels"]}
+    def end_events(self):
+        while self.streams:
+            self.streams.pop().put(None)
+
+    def send(self, action, details, signal=None, **fields):
+        attributes = details["Config"]["Labels"] | ({"signal": str(signal)} if signal else {})
+        actor = {"ID": details["Id"], "Attributes": attributes}
         for stream in self.streams:
             stream.put({"Type": "container", "Action": action, "Actor": actor, **fields})
 
@@ -85,6 +92,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         path = self.path.partition("?")[0]
         self.server.requests.append(path)
+        self.server.is_ready.wait()
         containers = dict(self.server.containers)
         with suppress(OSError):
             if self.server.response:

@@ -6,10 +6,11 @@ import json
 import os
 import signal
 import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from gossipd.containers import main
+from gossipd.containers import engine, main
 from gossipd.containers.engine import REINSPECT_S, RESPONSE_BYTES_MAX, Engine
 from gossipd.containers.main import REFRESH_S, Output
 from tests.support.container_engine import PROGRAM, StandInEngine, container
@@ -32,6 +33,20 @@ class Host:
         self.output.update(self.engine, changed, now)
         document = json.loads(self.file.read_text())
         return [item["port"] for item in document["services"]], document["problems"]
+
+    def held(self):
+        return {item["port"]: item.get("held", "") for item in json.loads(self.file.read_text())["services"]}
+
+    def engine_ends(self, *events):
+        """Send events of the form (action, container, signal), end their stream, and refuse further requests."""
+        changes = self.engine.changes()
+        next(changes)
+        wait_until(lambda: self.docker.streams, "the events begin")
+        for event in events:
+            self.docker.send(*event)
+        self.docker.end_events()
+        assert [*changes][-1] == ""
+        self.docker.response = b"HTTP/1.1 503 \r\n\r\n"
 
 
 @pytest.fixture
@@ -119,6 +134,84 @@ def test_routine_events_and_those_of_other_containers_are_ignored(host):
     host.docker.send("health_status", healthy, HealthStatus="unhealthy")
     assert [next(changes), next(changes)] == ["web-2", "web-1"]
     changes.close()
+
+
+@pytest.mark.parametrize(
+    ("events", "stop_signal", "held"),
+    [
+        ([], "", ""),  # This is a restart with live-restore.
+        ([("kill", 15)], "", "exited"),
+        ([("kill", 9)], "", "exited"),
+        ([("kill", None)], "", "exited"),
+        ([("kill", 15), ("exec_die", None)], "", "exited"),
+        ([("kill", 28)], "SIGWINCH", "exited"),
+        ([("kill", 28)], "28", "exited"),
+        ([("kill", 37)], "SIGRTMIN+3", "exited"),
+        ([("kill", 1)], "", ""),
+        ([("kill", 15), ("die", None), ("start", None)], "", ""),
+    ],
+)
+def test_a_container_that_the_engine_has_told_to_stop_is_held_until_it_answers(host, events, stop_signal, held):
+    web = container()
+    web["Config"]["StopSignal"] = stop_signal
+    host.docker.change("start", web)
+    host.docker.change("start", container("db-1", {"gossipd.service": "db"}, {80: 2}))
+    host.update()
+    host.engine_ends(*((action, web, number) for action, number in events))
+    host.update()
+    assert host.held() == {32768: held, 2: ""}
+    host.docker.response = b""
+    host.update()
+    assert host.held() == {32768: "", 2: ""}
+    host.engine_ends()
+    host.update()
+    assert host.held() == {32768: "", 2: ""}
+
+
+@pytest.mark.parametrize("events", [[], [("kill", container(), 15)]])
+def test_without_the_engine_a_container_is_held_when_its_process_has_ended(host, events):
+    process = host.lab.spawn("container", ["sleep", "600"])
+    host.docker.change("start", container(Pid=process.pid))
+    host.update()
+    host.engine_ends(*events)
+    host.update()
+    assert host.held() == {32768: ""}
+    process.kill()
+    process.wait()
+    host.update()
+    assert host.held() == {32768: "exited"}
+    host.restart()
+    host.update()
+    assert host.held() == {32768: "exited"}
+
+
+def test_a_container_is_held_while_a_request_waits_for_the_engine_to_start(host):
+    process = host.lab.spawn("container", ["sleep", "600"])
+    host.docker.change("start", container(Pid=process.pid))
+    host.update()
+    host.docker.is_ready.clear()
+    with ThreadPoolExecutor() as pool:
+        update = pool.submit(host.update)
+        try:
+            process.kill()
+            process.wait()
+            wait_until(lambda: host.held() == {32768: "exited"}, "the container is held")
+            assert not update.done()
+            host.docker.change("lost", container(Status="exited", ExitCode=143))
+            host.docker.change("lost", container("admin-1", {"gossipd.service": "admin"}))
+        finally:
+            host.docker.is_ready.set()
+    listed = [(item["name"], item["port"], item.get("held")) for item in json.loads(host.file.read_text())["services"]]
+    assert listed == [("admin", 32768, None), ("web", 32768, "exited")]
+
+
+def test_a_request_that_gets_no_response_times_out(host, monkeypatch):
+    host.update()
+    monkeypatch.setattr(engine, "TIMEOUT_S", 0.0)
+    monkeypatch.setattr(engine, "WATCH_S", 0.0)
+    host.docker.is_ready.clear()
+    ports, [problem] = host.update()
+    assert ports == [32768] and "cannot list the containers" in problem
 
 
 def test_an_address_that_is_no_unix_socket_is_refused():
