@@ -117,11 +117,13 @@ class Engine:
 
     def _with_owner(self, details: Json) -> Json:
         """Add the owner of a container's network. No list shows its changes, so it is inspected each time."""
+        if not owner_id(details) or bindings_of(details):  # Podman shows a pod's ports for each of its containers.
+            return details
         owner = details
         for _ in range(OWNERS_MAX):
             if id := owner_id(owner):
                 owner = self._inspect(id)[1]
-        return details | {OWNER_KEY: owner} if owner and owner is not details else details
+        return details | {OWNER_KEY: owner} if owner else details
 
     def changes(self) -> Iterator[str]:
         """Yield the ID of each container that may have changed, and "" when the events begin and end.
@@ -195,6 +197,13 @@ def owner_id(details: Json) -> str:
         kind, _, id = details["HostConfig"]["NetworkMode"].partition(":")
         return id if kind == "container" else ""
     return ""
+
+
+def bindings_of(details: Json) -> Json:
+    """Return the addresses and ports of the machine for each published port of a running container."""
+    with suppress(*MALFORMED):
+        return {port: outer for port, outer in details["NetworkSettings"]["Ports"].items() if outer}
+    return {}
 
 
 def _with_its_owner(details: Json) -> list[Json]:

@@ -6,16 +6,21 @@ container, and only a removal ends it quietly.
 
 from __future__ import annotations
 
+import json
 import signal
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Container, Iterable, Iterator
 from datetime import datetime
 from typing import NamedTuple
 
-from gossipd.config.service_lists import read_instance
-from gossipd.containers.engine import ERROR_KEY, MALFORMED, Json, health_of
-from gossipd.containers.labels import Labels, Unusable
+from gossipd.config.service_lists import INSTANCES_MAX, TEXT_LENGTH_MAX, read_instance
+from gossipd.config.source import TEXT_BYTES_MAX
+from gossipd.containers.engine import ERROR_KEY, MALFORMED, Json, health_of, is_running
+from gossipd.containers.labels import Labels
+from gossipd.containers.network import Unusable
 
 DRAIN_SUFFIX = "-drain"
+ITEMS_BYTES_MAX = TEXT_BYTES_MAX - (128 << 10)  # The rest of the file is for the problems.
 _CLEAN_STATUSES = 0, 128 + signal.SIGTERM
 _SHARED_KEYS = "tags", "labels"  # The instances of a service on one machine have these in common.
 
@@ -24,6 +29,7 @@ class _Container(NamedTuple):
     item: Json
     created_at: float
     failed_at: float  # This is 0 unless it has exited with an error.
+    problems: list[str]
 
     @property
     def held(self) -> str:
@@ -47,7 +53,7 @@ def listing(containers: Iterable[Json], earlier: Iterable[Json]) -> tuple[list[J
             elif not _is_ignored(details):
                 container = _read(details, origin, former.get(origin, {}))
                 by_service.setdefault(container.item["name"], []).append(container)
-                problems += [f"{origin}: {text}" for text in Labels(details).unknown() if container.held != "exited"]
+                problems += [f"{origin}: {text}" for text in container.problems]
         except Unusable as error:
             problems.append(f"{origin} is not announced: {error}")
         except MALFORMED:
@@ -57,7 +63,33 @@ def listing(containers: Iterable[Json], earlier: Iterable[Json]) -> tuple[list[J
         for origin, service in drained.items()
         if service not in by_service
     ]
-    return [item for name in sorted(by_service) for item in _items(by_service[name])], sorted(problems)
+    items = [item for name in sorted(by_service) for item in _items(by_service[name])]
+    excess = _excess(items, former)
+    problems += [
+        f"{count} of the containers of {name} are not announced: the list is full; see man gossipd-limits"
+        for name, count in Counter(items[position]["name"] for position in excess).items()
+    ]
+    fitting = [item for position, item in enumerate(items) if position not in excess]
+    return fitting, sorted(problem[:TEXT_LENGTH_MAX] for problem in problems)
+
+
+def _excess(items: list[Json], former: Container[object]) -> set[int]:
+    """Return the positions of the items that do not fit into a list. Services take turns, so that each gets some."""
+    sizes = [len(json.dumps({"services": [item]}, indent=1)) for item in items]
+    counts = Counter[str]()
+    queue = []
+    for is_held, is_new, position in sorted(
+        ("held" in item, item["origin"] not in former, position) for position, item in enumerate(items)
+    ):
+        counts[items[position]["name"]] += 1
+        queue.append((counts[items[position]["name"]], is_held, is_new, sizes[position], position))
+    excess = set(range(len(items)))
+    room = ITEMS_BYTES_MAX
+    for *_, size, position in sorted(queue):
+        if size <= room and len(items) - len(excess) < INSTANCES_MAX:
+            room -= size
+            excess.remove(position)
+    return excess
 
 
 def _is_ignored(details: Json) -> bool:
@@ -73,8 +105,12 @@ def _read(details: Json, origin: str, former: Json) -> _Container:
     labels = Labels(details)
     created_at = _time(details.get("Created"))
     failed_at = 0.0
-    if state["Status"] in ("running", "paused"):
+    problems = []
+    if is_running(details) and (problem := labels.network.owner_problem()):
+        problems = [problem]
+    if is_running(details) and not problems:
         item = labels.instance()
+        problems = labels.ignored()
         if state["Status"] == "paused":
             item["held"] = "stopped"
         elif health_of(details) in ("starting", "unhealthy"):
@@ -88,7 +124,7 @@ def _read(details: Json, origin: str, former: Json) -> _Container:
         read_instance(item)  # One invalid item would make the daemon ignore the whole file.
     except ValueError as error:
         raise Unusable(str(error)) from None
-    return _Container(item, created_at, failed_at)
+    return _Container(item, created_at, failed_at, problems)
 
 
 def _items(containers: list[_Container]) -> Iterator[Json]:

@@ -8,7 +8,9 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import pwd
 import signal
+import stat
 import sys
 import time
 from collections.abc import Collection, Sequence
@@ -20,11 +22,12 @@ from threading import Thread
 from gossipd import __version__
 from gossipd.base.boot import booted_at
 from gossipd.base.text import printable
-from gossipd.config.service_lists import read_list
+from gossipd.config.service_lists import PROBLEMS_MAX, read_list
 from gossipd.config.source import read_json
 from gossipd.containers.engine import WATCH_S, Engine, EngineError, Json
 from gossipd.containers.listing import listing
 from gossipd.errors import ConfigError
+from gossipd.files.permissions import restrict_reading
 from gossipd.files.writer import remove_file, write_file
 
 RELIST_S = 5.0
@@ -34,7 +37,9 @@ PAUSE_S = 0.05  # Events that arrive within this time cause one request.
 REFRESH_S = 15.0  # An unchanged file is written this often, which shows the daemon that this program works.
 STALE_AFTER = "1m"
 EVENTS_MAX = 1000  # While this many events wait, no further ones are read.
-FILE_MODE = 0o644
+FILE_MODE = 0o640  # Labels may contain password hashes.
+PUBLIC_MODE = 0o644
+DAEMON_USER = "_gossipd"
 
 
 class Output:
@@ -54,32 +59,49 @@ class Output:
         """List the containers, and return True if the engine has answered. Raises OSError."""
         try:
             containers = engine.containers(changed, now, lambda: self.hold_ended(engine, now))
-            self._write(*listing(containers, self._services), now)
+            self._write(engine, *listing(containers, self._services), now)
         except EngineError as error:
             self.hold_ended(engine, now)
-            self._write(
-                self._services, [f"cannot list the containers at {engine.path}: {error}; check the engine"], now
-            )
+            problem = f"cannot list the containers at {engine.path}: {error}; check the engine"
+            self._write(engine, self._services, [problem], now)
             return False
         return True
 
     def hold_ended(self, engine: Engine, now: float) -> None:
         """Take out the containers that have ended since the engine's last answer. Raises OSError."""
         if containers := engine.ended():
-            self._write(listing(containers, self._services)[0], self._problems, now)
+            self._write(engine, listing(containers, self._services)[0], self._problems, now)
 
-    def _write(self, services: list[Json], problems: list[str], now: float) -> None:
+    def _write(self, engine: Engine, services: list[Json], problems: list[str], now: float) -> None:
         is_unchanged = (services, problems) == (self._services, self._problems)
         if is_unchanged and now < self._written_at + REFRESH_S and os.path.exists(self._path):
             return
-        text = json.dumps({"services": services, "problems": problems, "stale_after": STALE_AFTER}, indent=1)
-        write_file(self._path, f"{text}\n".encode(), FILE_MODE)
-        for problem in problems:
-            if problem not in self._problems:
-                _say(problem)
+        shown = problems
+        if len(problems) > PROBLEMS_MAX:
+            shown = [*problems[: PROBLEMS_MAX - 1], f"the log of gossipd-containers has all {len(problems)} problems"]
+        text = json.dumps({"services": services, "problems": shown, "stale_after": STALE_AFTER}, indent=1)
+        write_file(self._path, f"{text}\n".encode(), FILE_MODE, prepare=lambda file: self._share(file, engine))
+        for problem in sorted(set(problems).difference(self._problems)):
+            _say(problem)
         self._services = services
         self._problems = problems
         self._written_at = now
+
+    def _share(self, descriptor: int, engine: Engine) -> None:
+        """Let the daemon read the file, and those who can ask the engine for the same labels."""
+        users = {os.stat(os.path.dirname(self._path) or ".").st_uid}
+        groups = set()
+        with suppress(KeyError):
+            users.add(pwd.getpwnam(DAEMON_USER).pw_uid)
+        with suppress(OSError):
+            if (status := os.stat(engine.path)).st_mode & stat.S_IWGRP:
+                groups.add(status.st_gid)
+        try:
+            restrict_reading(descriptor, users, groups)
+        except OSError as error:
+            os.fchmod(descriptor, PUBLIC_MODE)
+            if self._written_at == -inf:
+                _say(f"warning: every user can read {self._path}, because it cannot get an ACL: {error.strerror}")
 
 
 def follow(engine: Engine, output: Output) -> None:

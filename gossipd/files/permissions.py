@@ -1,15 +1,21 @@
-"""Reads, copies and compares the permissions of files."""
+"""Reads, copies, compares and restricts the permissions of files."""
 
 from __future__ import annotations
 
 import os
 import stat
+import struct
+from collections.abc import Set
 from errno import ENOTSUP
 from typing import NamedTuple
 
 # The kernel computes these attributes for each file, so they are neither copied nor compared.
 COMPUTED_ATTRIBUTES = ("security.ima", "security.evm")
 ACL_ATTRIBUTE = "system.posix_acl_access"
+# These are from linux/posix_acl.h and linux/posix_acl_xattr.h.
+_ACL_VERSION = 2
+_OWNER, _USER, _OWNING_GROUP, _GROUP, _MASK, _OTHERS = 1, 2, 4, 8, 16, 32
+_NO_ID = 0xFFFFFFFF
 
 
 class FilePermissions(NamedTuple):
@@ -61,3 +67,16 @@ class FilePermissions(NamedTuple):
         if self.attributes != other.attributes:
             return "its ACL and extended attributes"
         return "its mode" if self.mode != other.mode else ""
+
+
+def restrict_reading(descriptor: int, users: Set[int], groups: Set[int]) -> None:
+    """Let only a file's owner, its group, `users` and `groups` read it. Raises OSError, as without ACLs."""
+    status = os.fstat(descriptor)
+    named = [(_USER, os.R_OK, uid) for uid in users - {0, status.st_uid}]
+    named += [(_GROUP, os.R_OK, gid) for gid in groups - {0, status.st_gid}]
+    entries = [(_OWNER, os.R_OK | os.W_OK, _NO_ID), (_OWNING_GROUP, os.R_OK, _NO_ID), (_OTHERS, 0, _NO_ID)]
+    entries += [*named, (_MASK, os.R_OK, _NO_ID)]
+    acl = struct.pack("<I", _ACL_VERSION) + b"".join(struct.pack("<HHI", *entry) for entry in sorted(entries))
+    os.fchmod(descriptor, stat.S_IRUSR | stat.S_IWUSR | stat.S_IRGRP)
+    if named:
+        os.setxattr(descriptor, ACL_ATTRIBUTE, acl)

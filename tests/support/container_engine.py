@@ -1,4 +1,4 @@
-"""A stand-in for Docker's API on a unix socket, with the fields and events that Docker 20.10 has."""
+"""A stand-in for Docker's API on a unix socket, with the fields and events that Docker 26 has."""
 
 from __future__ import annotations
 
@@ -27,6 +27,7 @@ def container(name="web-1", labels=None, ports=None, hosts=("0.0.0.0", "::"), cr
     ports = {80: 32768} if ports is None else ports
     ports = {inner if isinstance(inner, str) else f"{inner}/tcp": outer for inner, outer in ports.items()}
     state = {"Status": "running", "ExitCode": 0, "Error": "", "StartedAt": at(created), "FinishedAt": NEVER} | state
+    state.setdefault("Pid", 0)  # A test that sets this needs a real process.
     bound = {one: outer and [{"HostIp": ip, "HostPort": str(outer)} for ip in hosts] for one, outer in ports.items()}
     requested = {one: [{"HostIp": "", "HostPort": ""}] for one in ports if ports[one]}
     return {
@@ -38,9 +39,22 @@ def container(name="web-1", labels=None, ports=None, hosts=("0.0.0.0", "::"), cr
         "HostConfig": {"NetworkMode": mode, "PortBindings": requested},
         "NetworkSettings": {
             "Ports": bound if state["Status"] in ("running", "paused") else {},
-            "Networks": {"lan": {"IPAddress": "172.17.0.2"}, "six": {"IPAddress": "", "GlobalIPv6Address": "fd00::2"}},
+            "Networks": {
+                "lan": {"IPAddress": "172.17.0.2", "DNSNames": [name, "web"]},
+                "six": {"IPAddress": "", "GlobalIPv6Address": "fd00::2"},
+            },
         },
     }
+
+
+def sharing(owner, name="app-1", labels=None, exposed=(), **state):
+    """Return the result of an inspection for a container with `network_mode: service:NAME`."""
+    details = container(name, labels, dict.fromkeys(exposed), mode=f"container:{owner['Id']}", **state)
+    return details | {"NetworkSettings": {"Ports": {}, "Networks": {}}}
+
+
+def unlabelled(details):
+    return details | {"Config": details["Config"] | {"Labels": {}}}
 
 
 class StandInEngine(ThreadingUnixStreamServer):

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import itertools
 from bisect import bisect_left
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -58,8 +60,11 @@ def admit(
     names = {name for name, _ in announced}
     unchanged = set(map(_shared_part, earlier))
 
-    def rank(one: Service) -> tuple[bool, ...]:
-        return one.name not in names, one.key not in announced, _shared_part(one) not in unchanged
+    counters: defaultdict[str, Iterator[int]] = defaultdict(itertools.count)
+    turns = {key: next(counters[one.name]) for key, one in wanted.items()}  # No service takes all the room.
+
+    def rank(one: Service) -> tuple[int, ...]:
+        return one.name not in names, one.key not in announced, _shared_part(one) not in unchanged, turns[one.key]
 
     queue = sorted(wanted.values(), key=rank)[:TRIED_MAX]
     fitting = 0

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import json
+import time
+
 import pytest
 
-from gossipd.containers.listing import listing
+from gossipd.config.service_lists import INSTANCES_MAX, TEXT_LENGTH_MAX, read_list
+from gossipd.containers.labels import UNKNOWN_MAX, VALUE_LENGTH_MAX
+from gossipd.containers.listing import ITEMS_BYTES_MAX, listing
 from tests.support.container_engine import NEVER, at, container
 
 PORT = "traefik.http.services.web.loadbalancer.server.port"
@@ -36,6 +41,7 @@ CRASHED = {"Status": "exited", "ExitCode": 137, "FinishedAt": at(30)}
         ({"labels": {"gossipd.network": "six"}}, {"port": 80, "address": "fd00::2"}),
         ({"labels": {"gossipd.tags": "a, b,", "gossipd.fall": "3"}}, {"tags": ["a", "b"], "fall": 3}),
         ({"labels": {"gossipd.http": "http://shop.example/up?a"}}, {"http": "http://shop.example:32768/up?a"}),
+        ({"labels": {"gossipd.tags": "," * VALUE_LENGTH_MAX}}, {"tags": []}),
         ({"labels": {"traefik.docker.network": "lan", "secret": "x"}}, {}),
         (
             {"labels": {"traefik.a.middlewares": "a@docker,b@docker", "traefik.middlewares.a.x": "a@docker"}},
@@ -60,6 +66,7 @@ def test_a_running_container_is_listed_where_other_machines_reach_it(options, ex
         ({"labels": {"gossipd.service": "My_Shop"}}, "gossipd.service: expected a name"),
         ({"labels": {"gossipd.http": "health"}}, "must begin with /"),
         ({"labels": {"gossipd.network": "wan"}}, "one of: lan, six"),
+        ({"labels": {"gossipd.tags": "," * (VALUE_LENGTH_MAX + 1)}}, "longer than 4096"),
         ({"labels": {"traefik.x": "x" * 17000}}, "may have only 16384"),
         ({"Status": "exited", "ExitCode": 1, "FinishedAt": "yesterday"}, "unknown way"),
     ],
@@ -68,6 +75,76 @@ def test_an_unusable_container_is_a_problem_and_harms_no_other(options, advice):
     [item], [problem] = listing([container("bad", **options), container("good")], [])
     assert item["origin"] == "container good"
     assert problem.startswith("container bad is not announced: ") and advice in problem
+
+
+@pytest.mark.parametrize(
+    ("url", "options", "expected"),
+    [
+        ("http://localhost/up", {}, "http://localhost:32768/up"),
+        ("http://127.0.0.9:9000/up", {}, "http://localhost:32769/up"),
+        ("http://[::1]/up", {"hosts": ["0.0.0.0"]}, "http://localhost:32768/up"),
+        ("http://localhost/up", {"hosts": ["::"]}, "http://[::1]:32768/up"),
+        ("http://LocalHost.:9000/up", {"hosts": ["10.0.0.5"]}, "http://10.0.0.5:32769/up"),
+        ("http://[::ffff:127.0.0.1]/up", {"hosts": ["fd00::5"]}, "http://[fd00::5]:32768/up"),
+        ("http://localhost:8500/v1/", {"labels": {"gossipd.network": "lan"}}, "http://172.17.0.2:8500/v1/"),
+        ("http://[::1]:9000/up", {"mode": "host"}, "http://[::1]:9000/up"),
+    ],
+)
+def test_loopback_in_a_check_leads_to_the_container(url, options, expected):
+    labels = {"gossipd.http": url, "gossipd.port": "80", **options.get("labels", {})}
+    [item], problems = listing([container(ports=TWO, **options | {"labels": labels})], [])
+    assert (item["http"], problems) == (expected, [])
+
+
+@pytest.mark.parametrize("labels", [{"gossipd.http": "http://localhost:9000/"}, {ADMIN_PORT: "9000"}])
+def test_a_further_port_must_be_published_on_the_announced_address(labels):
+    details = container(labels={"gossipd.port": "80"} | labels, ports=TWO, hosts=["10.0.0.5"])
+    details["NetworkSettings"]["Ports"]["9000/tcp"][0]["HostIp"] = "10.0.0.6"
+    [], [problem] = listing([details], [])
+    assert problem.endswith("its port 9000 is published on 10.0.0.6; publish it on 10.0.0.5 too")
+
+
+@pytest.mark.parametrize(
+    "labels",
+    [
+        {f"gossipd.{number}{'x' * 1000}": "" for number in range(1200)},
+        {"gossipd." + "x" * 1_200_000: ""},
+        {"gossipd.network": "x" * 1_200_000},
+        {"gossipd.tags": "a," * 600_000},
+        {"traefik.http.routers.a.middlewares": "x" * 30_000},
+        {"traefik.http.routers.a.middlewares": "a@docker," * 10_000} | {f"traefik.{n}": "" for n in range(10_000)},
+        {f"traefik.http.services.s{number}.loadbalancer.healthcheck.port": "1" for number in range(5000)},
+        {"traefik.http.services" + ".loadbalancer" * 90_000: "x"},
+    ],
+    ids=lambda labels: next(iter(labels))[:30],
+)
+def test_huge_labels_affect_no_other_container_and_take_little_time(labels):
+    started = time.process_time()
+    items, problems = listing([container("bad", labels | {"gossipd.service": "bad"}), container("good")], [])
+    assert time.process_time() - started < 2
+    assert items[-1] == {"name": "web", "port": 32768, "origin": "container good"}
+    assert len(json.dumps(items)) < ITEMS_BYTES_MAX
+    assert 0 < len(problems) <= UNKNOWN_MAX + 1 and max(map(len, problems)) <= TEXT_LENGTH_MAX
+
+
+@pytest.mark.parametrize(
+    ("count", "label", "listed"),
+    [(INSTANCES_MAX - 1, "", INSTANCES_MAX - 1), (INSTANCES_MAX + 1, "", INSTANCES_MAX - 1), (70, "x" * 16000, 56)],
+    ids=["full", "too many", "too large"],
+)
+def test_the_containers_of_one_service_leave_room_for_other_services(count, label, listed):
+    many = [container(f"api-{n}", {"gossipd.service": "api", "traefik.x": label}, {80: n + 1}) for n in range(count)]
+    items, problems = listing([*many, container()], [])
+    assert [one.name for one in read_list({"services": items}).services] == ["api"] * listed + ["web"]
+    assert len(json.dumps({"services": items}, indent=1)) <= ITEMS_BYTES_MAX
+    excess = f"{count - listed} of the containers of api are not announced: the list is full; see man gossipd-limits"
+    assert problems == ([excess] if count > listed else [])
+
+
+def test_a_full_list_keeps_the_containers_that_it_has():
+    many = [container(f"web-{number}", ports={80: number + 1}, created=2) for number in range(INSTANCES_MAX)]
+    earlier, _ = listing(many, [])
+    assert listing([container("first", created=1), *many], earlier)[0] == earlier
 
 
 def test_an_unknown_label_is_reported_and_has_no_effect():

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import signal
 import socket
+import struct
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
+from gossipd.config.service_lists import PROBLEMS_MAX
 from gossipd.containers import engine, main
-from gossipd.containers.engine import REINSPECT_S, RESPONSE_BYTES_MAX, Engine
+from gossipd.containers.engine import OWNERS_MAX, REINSPECT_S, RESPONSE_BYTES_MAX, Engine
 from gossipd.containers.main import REFRESH_S, Output
-from tests.support.container_engine import PROGRAM, StandInEngine, container
+from gossipd.files.permissions import ACL_ATTRIBUTE
+from tests.support.container_engine import PROGRAM, StandInEngine, container, sharing, unlabelled
 from tests.support.processes import Lab, wait_until
 
 
@@ -212,6 +217,84 @@ def test_a_request_that_gets_no_response_times_out(host, monkeypatch):
     host.docker.is_ready.clear()
     ports, [problem] = host.update()
     assert ports == [32768] and "cannot list the containers" in problem
+
+
+@pytest.mark.parametrize(
+    ("published", "options", "expected"),
+    [
+        ({8080: 1}, {}, 1),
+        ({8080: 1, 9000: 2}, {"exposed": [9000]}, 2),
+        ({8080: 1, 9000: 2}, {"labels": {"gossipd.port": "9000"}}, 2),
+        ({8080: 1}, {"labels": {"gossipd.network": "lan"}}, 8080),
+        ({8080: 1, 9000: 2}, {"labels": {"traefik.enable": "true"}}, "in the label gossipd.port"),
+        ({8080: 1}, {"exposed": [9000]}, 'add ports: ["9000"] on container vpn, whose network it uses'),
+        ({}, {}, 'as with ports: ["80"] on container vpn, whose network it uses'),
+    ],
+)
+def test_a_container_in_the_network_of_another_has_the_ports_of_that(host, published, options, expected):
+    vpn = unlabelled(container("vpn", ports=published))
+    host.docker.containers = {"vpn": vpn, "app-1": sharing(vpn, **options)}
+    ports, problems = host.update()
+    if isinstance(expected, int):
+        assert (ports, problems) == ([expected], [])
+    else:
+        assert ports == [] and problems[0].endswith(expected)
+
+
+def test_a_container_follows_the_one_whose_network_it_uses(host):
+    vpn = unlabelled(container("vpn"))
+    host.docker.containers = {"vpn": vpn, "app-1": sharing(vpn)}
+    host.update()
+    host.docker.change("start", unlabelled(container("vpn", ports={80: 2})))
+    assert host.update() == ([2], [])
+    host.engine_ends(("kill", vpn, 15))
+    host.update()
+    assert host.held() == {2: "exited"}
+    host.docker.response = b""
+    host.docker.change("die", unlabelled(container("vpn", Status="exited")))
+    assert "network of container vpn, which is stopped" in host.update()[1][0] and host.held() == {2: "exited"}
+    host.docker.change("destroy", vpn)
+    assert "the engine cannot find" in host.update()[1][0] and host.held() == {2: "exited"}
+
+
+@pytest.mark.parametrize(("owners", "ports"), [(OWNERS_MAX, [32768]), (OWNERS_MAX + 1, [])])
+def test_a_chain_of_shared_networks_is_followed_up_to_a_limit(host, owners, ports):
+    chain = [unlabelled(container("0"))]
+    chain += [unlabelled(sharing({"Id": str(number - 1)}, str(number))) for number in range(1, owners)]
+    host.docker.containers = {one["Id"]: one for one in [*chain, sharing(chain[-1])]}
+    assert host.update()[0] == ports
+
+
+@pytest.mark.parametrize(("count", "last"), [(PROBLEMS_MAX, "container bad-9"), (PROBLEMS_MAX + 1, "the log of")])
+def test_the_file_has_a_limited_number_of_problems_and_the_log_has_all(host, capsys, count, last):
+    host.docker.containers = {f"bad-{number}": container(f"bad-{number}", ports={}) for number in range(count)}
+    problems = host.update()[1]
+    assert len(problems) == PROBLEMS_MAX and problems[-1].startswith(last)
+    assert len(capsys.readouterr().err.splitlines()) == count
+
+
+def test_only_the_daemon_can_read_a_file_that_was_public(host, monkeypatch):
+    monkeypatch.setattr(main.pwd, "getpwnam", {"_gossipd": SimpleNamespace(pw_uid=777)}.get)
+    acls = []  # Not every file system for tests has them. tests/vm tries the result.
+    monkeypatch.setattr(os, "setxattr", lambda file, name, value: acls.append((name, value)))
+    host.file.touch(0o644)
+    host.update()
+    [(name, acl)] = acls
+    entries = [(tag, rights, id % 0xFFFFFFFF) for tag, rights, id in struct.iter_unpack("<HHI", acl[4:])]
+    assert (name, entries) == (ACL_ATTRIBUTE, [(1, 6, 0), (2, 4, 777), (4, 4, 0), (16, 4, 0), (32, 0, 0)])
+    assert host.file.stat().st_mode & 0o777 == 0o640
+
+
+def test_without_acls_the_daemon_can_still_read_the_file_and_the_log_says_who_else_can(host, monkeypatch, capsys):
+    def unsupported(*arguments):
+        raise OSError(errno.ENOTSUP, "Operation not supported")
+
+    monkeypatch.setattr(main.pwd, "getpwnam", lambda name: SimpleNamespace(pw_uid=777))
+    monkeypatch.setattr(os, "setxattr", unsupported)
+    host.update()
+    host.update(REFRESH_S)
+    assert host.file.stat().st_mode & 0o777 == 0o644
+    assert capsys.readouterr().err.count("every user can read") == 1
 
 
 def test_an_address_that_is_no_unix_socket_is_refused():

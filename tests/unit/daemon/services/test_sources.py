@@ -208,6 +208,12 @@ def test_a_newcomer_without_room_displaces_nothing():
     assert "db" not in hidden_services({}, config.managed_tags())
 
 
+def test_the_instances_of_one_new_service_leave_room_for_another():
+    many = [Service("api", 30000 + number) for number in range(INSTANCES_MAX - 1)]
+    admitted = admit(Config(), {}, [*many, DB], ()).config.services
+    assert admitted == (*many[: len(admitted) - 1], DB) and len(admitted) > 10
+
+
 @pytest.mark.parametrize("count", [SKIPS_MAX - 1, SKIPS_MAX])
 def test_a_few_services_that_are_too_large_do_not_keep_out_later_ones(count):
     large = [Service(f"s{number}", 80, labels=("x" * 9000,)) for number in range(1 + count)]
