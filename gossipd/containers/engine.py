@@ -63,7 +63,7 @@ class Engine:
     def containers(
         self, changed: Collection[str], now: float, meanwhile: Callable[[], None] = lambda: None
     ) -> list[Json]:
-        """Return the details of all labelled containers. `changed` has IDs from events. Raises EngineError.
+        """Return the details of all labelled containers. `changed` has results of `changes`. Raises EngineError.
 
         `meanwhile` is called every WATCH_S while a response is awaited.
         """
@@ -73,7 +73,9 @@ class Engine:
         self._killed -= killed
         running = (one for details in self._listed for one in _with_its_owner(details) if is_running(one))
         self._running = {one["Id"]: one for one in running}
-        self._pids = {id: pid for id, one in self._running.items() if _exists(pid := one["State"].get("Pid"))}
+        pids = {id: one["State"].get("Pid") for id, one in self._running.items()}
+        # A list may lag behind an exit, so a process stays here once it has been seen.
+        self._pids = {id: pid for id, pid in pids.items() if (id, pid) in self._pids.items() or _exists(pid)}
         return self._listed
 
     def ended(self) -> list[Json] | None:
@@ -96,7 +98,7 @@ class Engine:
         damaged = []
         for id, summary in summaries.items():
             earlier = known[id] if id in known and known[id].summary == summary else None
-            if earlier and id not in changed and now < earlier.at + REINSPECT_S:
+            if earlier and id not in changed and "" not in changed and now < earlier.at + REINSPECT_S:
                 self._inspected[id] = earlier
                 continue
             status, details = self._inspect(id)
@@ -122,7 +124,9 @@ class Engine:
         owner = details
         for _ in range(OWNERS_MAX):
             if id := owner_id(owner):
-                owner = self._inspect(id)[1]
+                status, owner = self._inspect(id)
+                if status not in (HTTPStatus.OK, HTTPStatus.NOT_FOUND):
+                    owner = self._running.get(id, {})
         return details | {OWNER_KEY: owner} if owner else details
 
     def changes(self) -> Iterator[str]:

@@ -9,10 +9,10 @@ from gossipd.config.check_url import parse_url
 from gossipd.config.service_lists import INSTANCE_KEYS, expectation
 from gossipd.config.source import did_you_mean
 from gossipd.containers.engine import SERVICE_LABEL, Json
-from gossipd.containers.network import NETWORK_LABEL, PORT_LABEL, Network, Unusable, is_loopback
+from gossipd.containers.network import NETWORK_LABEL, PORT_LABEL, Network, Unusable, means_loopback
 from gossipd.containers.traefik import TraefikLabels
 
-UNKNOWN_MAX = 3  # Further unknown labels of a container are only counted.
+IGNORED_MAX = 3  # Further labels of a container that have no effect are only counted.
 NAME_LENGTH_MAX = 100  # In a message, the name of a label is cut to this length.
 VALUE_LENGTH_MAX = 4096  # No value of this length would fit into a member's tags or into a check.
 _SETTINGS = {f"gossipd.{key}": key for key in ("http", "tags", "interval", "timeout", "fall", "rise")}
@@ -54,10 +54,10 @@ class Labels:
     def ignored(self) -> list[str]:
         """Say which labels have had no effect on the result of `instance`."""
         unknown = [label[:NAME_LENGTH_MAX] for label in self._labels if _is_unknown(label)]
-        texts = [f"the label {label} is unknown{did_you_mean(label, _KNOWN)}" for label in unknown[:UNKNOWN_MAX]]
-        if len(unknown) > UNKNOWN_MAX:
-            texts.append(f"it has {len(unknown)} unknown labels in all")
-        return texts + self._notes[:UNKNOWN_MAX]
+        texts = [f"the label {label} is unknown{did_you_mean(label, _KNOWN)}" for label in unknown[:IGNORED_MAX]]
+        texts = (texts + self._notes)[:IGNORED_MAX]
+        count = len(unknown) + len(self._notes)
+        return texts if count == len(texts) else [*texts, f"it has {count} unknown or unusable labels in all"]
 
     def _value(self, label: str, key: str) -> Any:
         return _read(label, self._labels[label], key)
@@ -76,7 +76,7 @@ class Labels:
         url = parse_url(text)
         host = url.authority.removesuffix(f":{url.port}")
         place = self.network.place_beside(announced, url.port)
-        if is_loopback(url.host) and not self.network.is_host:
+        if means_loopback(url.host) and not self.network.is_host:
             host = f"[{place.address}]" if ":" in place.address else place.address or place.loopback
         return f"{url.scheme}://{host}:{place.port}{url.path}"
 

@@ -86,7 +86,7 @@ class Network:
             if not address:
                 is_ipv6_only = binding["HostIp"] == "::" and binding | {"HostIp": "0.0.0.0"} not in bindings
                 return Place(int(binding["HostPort"]), "", "[::1]" if is_ipv6_only else "localhost")
-            if not is_loopback(address):
+            if not means_loopback(address):
                 return Place(int(binding["HostPort"]), address)
         if bindings:
             raise Unusable(f"its port {port} is published only on loopback; publish it for other machines")
@@ -110,11 +110,12 @@ class Network:
         return {host.lower() for host in hosts if host}
 
     def _publishing(self, port: str) -> str:
-        where = f" on container {self._owner_name}, whose network it uses" if self._is_shared else ""
-        return f'ports: ["{port}"]{where}' if where else f'-p {port} or ports: ["{port}"]'
+        if self._is_shared:
+            return f'ports: ["{port}"] on container {self._owner_name}, whose network it uses'
+        return f'-p {port} or ports: ["{port}"]'
 
 
-def is_loopback(host: str) -> bool:
+def means_loopback(host: str) -> bool:
     """Return True for `localhost` and for a loopback address in any notation."""
     address = instance_host(host)
     return host == "localhost" or bool(address and ip_address(address).is_loopback)

@@ -13,8 +13,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from gossipd.config.check_url import parse_url
-from gossipd.containers.network import Network, Unusable, is_loopback
+from gossipd.containers.network import Network, Unusable, means_loopback
 
+CLOSED_PORT = "0"  # A route to this port reaches nothing. Without any port, it would reach the announced one.
 _BALANCER = re.compile(r"(?is)(traefik\.(http|tcp|udp)\.services\..+\.loadbalancer\.)(.+)")
 _DEFINITION = re.compile(r"\.(?:middlewares|services)\.([^.]+)(?=\.)")
 
@@ -27,9 +28,12 @@ class _Balancer(NamedTuple):
     kind: str  # "http", "tcp" or "udp"
     labels: dict[str, str]  # This maps a setting in lower case, such as "server.port", to the name of its label.
 
+    def label(self, setting: str) -> str:
+        return self.labels.get(setting, self.prefix + setting)
+
 
 class TraefikLabels:
-    """The methods raise Unusable. `notes` says what `translated` has left out."""
+    """The methods raise Unusable. `notes` says what `translated` could not translate."""
 
     def __init__(self, labels: Mapping[str, str], network: Network, read_port: ReadPort) -> None:
         self._network = network
@@ -44,30 +48,9 @@ class TraefikLabels:
             balancer = balancers.setdefault(match[1].casefold(), _Balancer(match[1], match[2].casefold(), {}))
             balancer.labels[match[3].casefold()] = match[0]
         self._balancers = [*balancers.values()]
-        for balancer in self._balancers:
-            if "server.url" in balancer.labels:
-                self._split_own_url(balancer)
 
     def __bool__(self) -> bool:
         return bool(self._values)
-
-    def _split_own_url(self, balancer: _Balancer) -> None:
-        """Replace a URL of the container itself with its scheme and port, to which Traefik adds each instance."""
-        label = balancer.labels["server.url"]
-        scheme, _, rest = self._values[label].strip().partition("://")
-        try:
-            url = parse_url(f"{'https' if scheme.lower() == 'https' else 'http'}://{rest}")
-            if url.host in self._own_hosts:
-                self._network.place(url.port)  # Otherwise the name may still serve a Traefik in the same network.
-            elif not (is_loopback(url.host) or url.host in ("0.0.0.0", "::")):
-                return
-        except (ValueError, Unusable):
-            return
-        if url.path != "/" and "server.preservepath" in balancer.labels:
-            raise Unusable("its Traefik label server.url has a path; use server.port and the middleware addprefix")
-        del self._values[label], balancer.labels["server.url"]
-        for setting, value in ("server.scheme", scheme.lower()), ("server.port", str(url.port)):
-            self._values[balancer.labels.setdefault(setting, balancer.prefix + setting)] = value
 
     def _port(self, balancer: _Balancer, setting: str) -> int:
         """Return the value of a setting that is a port, or 0 if it is absent."""
@@ -83,12 +66,22 @@ class TraefikLabels:
         """Return the labels for an instance of `service`. `announced` is its port inside the container."""
         values = self._with_moved_references()
         for balancer in self._balancers:
-            if port := self._port(balancer, "server.port"):
-                values[balancer.labels["server.port"]] = self._outer_port(announced, port, balancer.kind)
-            if "healthcheck.port" in balancer.labels and "server.url" not in balancer.labels:
-                self._translate_check(values, balancer, announced)
+            served = self._port(balancer, "server.port") or announced
+            if "server.port" in balancer.labels:
+                values[balancer.labels["server.port"]] = self._outer_port(announced, served, balancer.kind)
+            if "server.url" in balancer.labels:
+                served = self._translate_url(values, balancer, announced)
+            if "healthcheck.port" in balancer.labels and served:
+                self._translate_check(values, balancer, announced, served)
         if self._implies_udp_port():
-            outer = self._outer_port(announced, min(self._network.ports("udp"), default=announced), "udp")
+            ports = self._network.ports("udp")
+            try:
+                outer = self._outer_port(
+                    announced, announced if announced in ports else min(ports or [announced]), "udp"
+                )
+            except Unusable as error:
+                outer = CLOSED_PORT
+                self.notes.append(f"its UDP router does not work, because {error}")
             if outer != str(self._network.place(announced).port):
                 values[f"traefik.udp.services.{service}.loadbalancer.server.port"] = outer
         return [f"{label}={value}" for label, value in sorted(values.items())]
@@ -98,17 +91,43 @@ class TraefikLabels:
             return ""  # Traefik then takes the port of each instance. The key still defines Traefik's service.
         return str(self._network.place_beside(announced, port, "udp" if kind == "udp" else "tcp").port)
 
-    def _translate_check(self, values: dict[str, str], balancer: _Balancer, announced: int) -> None:
+    def _translate_url(self, values: dict[str, str], balancer: _Balancer, announced: int) -> int:
+        """Replace a URL of the container itself with a scheme and a port, and return its inner port, or else 0."""
+        label = balancer.labels["server.url"]
+        scheme, _, rest = values[label].strip().partition("://")
+        try:
+            url = parse_url(f"{'https' if scheme.lower() == 'https' else 'http'}://{rest}")
+        except ValueError:
+            return 0
+        is_local = means_loopback(url.host) or url.host in ("0.0.0.0", "::") or url.host.endswith(".localhost")
+        if not is_local and url.host not in self._own_hosts:
+            return 0
+        try:
+            if url.path != "/" and "server.preservepath" in balancer.labels:
+                raise Unusable("it has a path; use server.port and the middleware addprefix")
+            outer = self._outer_port(announced, url.port, balancer.kind)
+        except Unusable as error:
+            self.notes.append(f"{label} does not lead to it from other machines, because {error}")
+            if not is_local:  # A Traefik in the container's network still reaches it.
+                return 0
+            outer = CLOSED_PORT
+        del values[label]
+        values[balancer.label("server.scheme")] = scheme.lower()
+        values[balancer.label("server.port")] = outer
+        return url.port
+
+    def _translate_check(self, values: dict[str, str], balancer: _Balancer, announced: int, served: int) -> None:
         """Keep or drop a check's port. Traefik discards a service whose instances name different ones."""
         label = balancer.labels["healthcheck.port"]
         if values[label].strip() in ("", "0"):  # Both mean the port of each instance, as the label's absence does.
             return
-        port = self._port(balancer, "healthcheck.port")
+        port = 0
         with suppress(Unusable):
+            port = self._port(balancer, "healthcheck.port")
             if self._network.place_beside(announced, port).port == port:
                 return
-        values.setdefault(balancer.labels.get("server.port", f"{balancer.prefix}server.port"), "")
-        if port == (self._port(balancer, "server.port") or announced):
+        values.setdefault(balancer.label("server.port"), "")
+        if port == served:
             del values[label]
             return
         for setting, name in balancer.labels.items():
@@ -121,8 +140,9 @@ class TraefikLabels:
 
     def _implies_udp_port(self) -> bool:
         """Return True if Traefik has to create a service for a UDP router."""
-        labels = [label for label in map(str.casefold, self._values) if label.startswith("traefik.udp.")]
-        return bool(labels) and not any(".services." in label or label.endswith(".service") for label in labels)
+        values = [value for label, value in self._values.items() if label.casefold().startswith("traefik.udp.")]
+        has_service = any(one.kind == "udp" for one in self._balancers) or any("@" in value for value in values)
+        return bool(values) and not has_service
 
     def _with_moved_references(self) -> dict[str, str]:
         """Move references to what this container defines. Others may mean the labels of Traefik's own container."""

@@ -61,7 +61,7 @@ def admit(
     unchanged = set(map(_shared_part, earlier))
 
     counters: defaultdict[str, Iterator[int]] = defaultdict(itertools.count)
-    turns = {key: next(counters[one.name]) for key, one in wanted.items()}  # No service takes all the room.
+    turns = {key: next(counters[one.name]) for key, one in wanted.items()}  # Services of equal rank take turns.
 
     def rank(one: Service) -> tuple[int, ...]:
         return one.name not in names, one.key not in announced, _shared_part(one) not in unchanged, turns[one.key]

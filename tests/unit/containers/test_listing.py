@@ -8,7 +8,7 @@ import time
 import pytest
 
 from gossipd.config.service_lists import INSTANCES_MAX, TEXT_LENGTH_MAX, read_list
-from gossipd.containers.labels import UNKNOWN_MAX, VALUE_LENGTH_MAX
+from gossipd.containers.labels import IGNORED_MAX, VALUE_LENGTH_MAX
 from gossipd.containers.listing import ITEMS_BYTES_MAX, listing
 from tests.support.container_engine import NEVER, at, container
 
@@ -124,7 +124,7 @@ def test_huge_labels_affect_no_other_container_and_take_little_time(labels):
     assert time.process_time() - started < 2
     assert items[-1] == {"name": "web", "port": 32768, "origin": "container good"}
     assert len(json.dumps(items)) < ITEMS_BYTES_MAX
-    assert 0 < len(problems) <= UNKNOWN_MAX + 1 and max(map(len, problems)) <= TEXT_LENGTH_MAX
+    assert 0 < len(problems) <= IGNORED_MAX + 1 and max(map(len, problems)) <= TEXT_LENGTH_MAX
 
 
 @pytest.mark.parametrize(

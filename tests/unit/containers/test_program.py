@@ -66,6 +66,7 @@ def test_a_container_is_inspected_only_after_a_change_or_a_minute(host):
         return len(host.docker.requests)
 
     assert [requests(), requests(REINSPECT_S - 1), requests(REINSPECT_S), requests(61, {"web-1"})] == [2, 1, 2, 2]
+    assert requests(61, {""}) == 2  # Events may have been lost.
 
 
 @pytest.mark.parametrize("left", [{}, {"just removed": container(Status="dead")}])
@@ -190,6 +191,18 @@ def test_without_the_engine_a_container_is_held_when_its_process_has_ended(host,
     assert host.held() == {32768: "exited"}
 
 
+def test_a_list_that_lags_behind_an_exit_does_not_hide_it(host):
+    process = host.lab.spawn("container", ["sleep", "600"])
+    host.docker.change("start", container(Pid=process.pid))
+    host.update()
+    process.kill()
+    process.wait()
+    host.update()
+    host.engine_ends()
+    host.update()
+    assert host.held() == {32768: "exited"}
+
+
 def test_a_container_is_held_while_a_request_waits_for_the_engine_to_start(host):
     process = host.lab.spawn("container", ["sleep", "600"])
     host.docker.change("start", container(Pid=process.pid))
@@ -247,6 +260,9 @@ def test_a_container_follows_the_one_whose_network_it_uses(host):
     host.update()
     host.docker.change("start", unlabelled(container("vpn", ports={80: 2})))
     assert host.update() == ([2], [])
+    host.docker.damaged = {"vpn"}
+    assert (host.update(), host.held()) == (([2], []), {2: ""})
+    host.docker.damaged = set()
     host.engine_ends(("kill", vpn, 15))
     host.update()
     assert host.held() == {2: "exited"}

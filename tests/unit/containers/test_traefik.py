@@ -24,11 +24,11 @@ def translated(labels, ports=PORTS, **options):
     [
         ({WEB + "healthcheck.port": "80", WEB + "healthcheck.path": "/"}, 32768, {WEB + "healthcheck.path": "/"}),
         ({WEB + "server.port": "9000", WEB + "HealthCheck.Port": "9000"}, 32769, {}),
-        ({WEB + "server.url": "http://localhost:9000"}, 32769, {WEB + "server.scheme": "http"}),
-        ({WEB + "server.url": "h2c://[::1]:9000/"}, 32769, {WEB + "server.scheme": "h2c"}),
-        ({WEB + "server.url": "https://web:9000"}, 32769, {WEB + "server.scheme": "https"}),
+        ({WEB + "server.url": "http://localhost:80"}, 32768, {WEB + "server.scheme": "http"}),
+        ({WEB + "server.url": "h2c://[::1]/"}, 32768, {WEB + "server.scheme": "h2c"}),
+        ({WEB + "server.url": "https://web:80"}, 32768, {WEB + "server.scheme": "https"}),
         ({WEB + "server.url": "http://172.17.0.2"}, 32768, {WEB + "server.scheme": "http"}),
-        ({WEB + "server.url=http://0.0.0.0:9000/#": ""}, 32769, {WEB + "server.scheme": "http"}),
+        ({WEB + "server.url=http://0.0.0.0:80/#": ""}, 32768, {WEB + "server.scheme": "http"}),
         ({WEB + "server.port ": "9000"}, 32769, {}),
     ],
 )
@@ -42,7 +42,6 @@ def test_the_announced_port_is_left_to_each_instance(labels, port, expected):
         {WEB + "healthcheck.port": "9100"},
         {WEB + "healthcheck.port": "0"},
         {WEB + "server.url": "http://nas.example:5000", WEB + "healthcheck.port": "5001"},
-        {WEB + "server.url": "http://web:5000"},
         {WEB + "server.url": "nonsense"},
         {"traefik.http.middlewares.a.redirectscheme.port": "443"},
         {"traefik.http.middlewares.a.forwardauth.address": "http://sso.example:9000/"},
@@ -60,15 +59,15 @@ def test_without_published_ports_a_check_keeps_its_port(options):
 
 
 @pytest.mark.parametrize("prefix", [WEB, TCP])
-@pytest.mark.parametrize("port", ["9000", "22"])
+@pytest.mark.parametrize("port", ["9000", "22", "http"])
 def test_a_check_on_another_port_is_dropped_and_reported(prefix, port):
     _, labels, [problem] = translated({prefix + "healthcheck.port": port, prefix + "healthCheck.interval": "1s"})
     assert labels == {prefix + "server.port": ""}
     assert f"left out, because {prefix}healthcheck.port would be a port of the machine" in problem
 
 
-def test_a_url_with_a_further_port_is_translated():
-    labels = {"gossipd.port": "80", WEB + "server.url": "http://127.0.0.1:9000"}
+def test_a_url_with_a_further_port_is_translated_and_does_not_change_the_announced_one():
+    labels = {WEB + "server.url": "http://127.0.0.1:9000", WEB + "healthcheck.port": "9000"}
     assert translated(labels) == (32768, {WEB + "server.port": "32769", WEB + "server.scheme": "http"}, [])
 
 
@@ -82,15 +81,26 @@ def test_a_udp_router_without_a_service_gets_the_published_udp_port(outer, added
     assert translated(router, {80: 32768, "53/udp": outer})[1] == router | added
 
 
+def test_a_udp_router_prefers_the_announced_port():
+    assert translated({ROUTER + "service": "web"}, {80: 1, "53/udp": 2, "80/udp": 3})[1][UDP + "server.port"] == "3"
+
+
 @pytest.mark.parametrize(
-    ("labels", "advice"),
+    ("labels", "closed", "advice"),
     [
-        ({WEB + "server.url": "http://localhost:22"}, "its port 22 is not published"),
-        ({WEB + "server.url": "http://localhost/a", WEB + "server.preservePath": "true"}, "middleware addprefix"),
-        ({WEB + "healthcheck.port": "http"}, "healthcheck.port: expected"),
-        ({ROUTER + "entrypoints": "dns"}, "its port 80/udp is not published"),
+        ({WEB + "server.url": "http://localhost:22"}, WEB, "its port 22 is not published"),
+        ({WEB + "server.url": "http://app.localhost:22"}, WEB, "its port 22 is not published"),
+        ({WEB + "server.url": "http://localhost/a", WEB + "server.preservePath": "true"}, WEB, "middleware addprefix"),
+        ({ROUTER + "entrypoints": "dns"}, UDP, "its port 80/udp is not published"),
     ],
 )
-def test_a_route_that_cannot_reach_the_container_is_reported(labels, advice):
-    [], [problem] = listing([container(labels=labels)], [])
+def test_a_route_that_cannot_reach_the_container_is_closed_and_reported(labels, closed, advice):
+    port, result, [problem] = translated(labels)
+    assert (port, result[closed + "server.port"], result.get(WEB + "server.url")) == (32768, "0", None)
     assert advice in problem
+
+
+def test_the_name_of_the_container_with_an_unpublished_port_stays_and_is_reported():
+    labels = {WEB + "server.url": "http://web:5000"}
+    _, result, [problem] = translated(labels)
+    assert result == labels and "its port 5000 is not published" in problem
