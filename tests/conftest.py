@@ -33,7 +33,7 @@ settings.load_profile("gossipd")
 DEPENDENCIES = ("trio", "msgpack", "cryptography", "sdnotify", "tomli-w", "dnspython", "h11", "hypothesis")
 SLOW_LIMIT_S = 900
 """The time limit of a test that is marked as slow. That of the others is in pyproject.toml."""
-FOLDER_LIMITS_S = {"tests/packages/": 900, "tests/soak/": 3600}
+FOLDER_LIMITS_S = {"tests/packages/": 900, "tests/soak/": 3600, "tests/vm/": 1800}
 """All tests in these folders are slow, and have these limits instead. They have make targets of their own."""
 FIRST = (
     "tests/interop/",

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 
-from tests.support.booted import RUN_S, Machine
+from tests.support.booted import RUN_S, Shell
 from tests.support.pages import BLOCK, COMMAND, section_of, text_of
 from tests.support.processes import wait_until
 
@@ -60,7 +60,7 @@ def lines(output: str) -> list[str]:
     return sorted(" ".join(line.split()) for line in output.splitlines() if line.strip())
 
 
-def show(machine: Machine, command: str, output: str) -> None:
+def show(machine: Shell, command: str, output: str, within_s: float = WITHIN_S) -> None:
     """Repeat a read-only command until it prints `output`."""
     found = [""]
 
@@ -68,19 +68,22 @@ def show(machine: Machine, command: str, output: str) -> None:
         found[0] = machine.output(command)
         return lines(found[0]) == lines(output)
 
-    wait_until(attempt, lambda: f"{machine.name}# {command}\n{found[0]}", WITHIN_S)
+    wait_until(attempt, lambda: f"{machine.name}# {command}\n{found[0]}", within_s)
 
 
-def follow(page: str, machines: dict[str, Machine], ipv6: bool, heading: str = "") -> None:
-    """Run the commands of the page or of one section, and compare their output with the page."""
+def follow(
+    page: str, machines: Mapping[str, Shell], ipv6: bool, heading: str = "", edit: Callable[[str], str] = str
+) -> None:
+    """Run the commands of the page or of one section, after `edit`, and compare their output with the page."""
+    text = edit(section_of(page, heading) if heading else text_of(page))
     secrets: dict[str, str] = {}  # maps each secret on the page to the real one
     following = []
-    for name, command, output in commands(section_of(page, heading) if heading else text_of(page), machines, ipv6):
+    for name, command, output in commands(text, machines, ipv6):
         machine = machines[name]
         for shown, made in secrets.items():
             command = command.replace(shown, made)
         if command.startswith(READS):
-            show(machine, command, output)
+            show(machine, command, output, WITHIN_S * max(one.slowness for one in machines.values()))
         else:
             time.sleep(TYPING_S)
             if command == "gossipctl events":

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.booted import Machine
+from tests.support.booted import Machine, Shell
 
 SETTINGS = """[containers]
 cgroups = "disabled"
@@ -26,8 +26,9 @@ def set_up(machine: Machine) -> None:
     machine.run("install -D /bin/busybox /root/image/bin/busybox")
 
 
-def build(machine: Machine, page: str, script: str = SERVER) -> None:
-    """Replace the image `shop` with one that serves `page`."""
+def build(machine: Shell, page: str, script: str = SERVER, engine: str = "podman", options: str = "") -> None:
+    """Replace the image `shop` with one that serves `page`. `options` are for the engine's command `import`."""
     machine.write("/root/image/index.html", page)
     machine.write("/root/image/start", script)
-    machine.run("""tar -C /root/image -c . | podman import --change 'CMD ["/bin/busybox", "sh", "/start"]' - shop""")
+    command = """--change 'CMD ["/bin/busybox", "sh", "/start"]'"""
+    machine.run(f"tar -C /root/image -c . | {engine} import {command} {options} - shop")

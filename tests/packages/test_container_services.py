@@ -54,4 +54,8 @@ def test_the_guide_loses_no_request_in_three_redeploys_and_only_a_crash_sends_an
     web1.run("podman rm -f db; podman --remote run -d --name closed -l gossipd.service=closed shop")
     lb.wait("gossipctl status | grep 'container closed is not announced: it publishes no TCP port'", WITHIN_S)
     lb.wait("gossipctl services 2>&1 | grep 'there are no services'", WITHIN_S)
+    assert "Permission denied" in web1.output("cat /run/gossipd-sources/podman.json", user="nobody")
+    podman.build(web1, "4", options="--change 'VOLUME /data'")
+    status, text = web1.finish(f"cd /root; podman compose create && {ROLLOUT}")
+    assert status == 1 and '- "web-data:/data"' in text, text
     web1.run("systemctl stop gossipd-containers@podman && test ! -e /run/gossipd-sources/podman.json")
