@@ -3,7 +3,7 @@
 Events only say when to look again. The result always comes from a whole list, so a lost event leaves nothing behind.
 Paths have no version, because engines drop old versions.
 
-An engine that restarts sends no event when its containers end, and gives their ports to others before it answers again.
+An engine that restarts may send no event when its containers end, and gives their ports to others before it answers.
 While there is no answer, `ended` therefore finds out without the engine which containers of the last list are gone.
 """
 
@@ -17,6 +17,7 @@ import socket
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import cache
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPResponse
 from math import inf
@@ -69,9 +70,10 @@ class Engine:
         """
         self._meanwhile = meanwhile
         killed = self._killed.copy()
-        self._listed = [*map(self._with_owner, self._inspect_all(changed, now))]
+        inspect_owner = cache(self._inspect_owner)  # Many containers may use one network.
+        self._listed = [_with_owner(details, inspect_owner) for details in self._inspect_all(changed, now)]
         self._killed -= killed
-        running = (one for details in self._listed for one in _with_its_owner(details) if is_running(one))
+        running = (one for details in self._listed for one in _itself_and_owner(details) if is_running(one))
         self._running = {one["Id"]: one for one in running}
         pids = {id: one["State"].get("Pid") for id, one in self._running.items()}
         # A list may lag behind an exit, so a process stays here once it has been seen.
@@ -85,7 +87,7 @@ class Engine:
             return None
         self._running = {id: one for id, one in self._running.items() if id not in gone}
         self._listed = [
-            details if gone.isdisjoint(one.get("Id") for one in _with_its_owner(details)) else _as_exited(details)
+            details if gone.isdisjoint(one.get("Id") for one in _itself_and_owner(details)) else _as_exited(details)
             for details in self._listed
         ]
         return self._listed
@@ -117,17 +119,10 @@ class Engine:
         with self._get(f"/containers/{quote(id, safe='')}/json") as response:
             return response.status, dict(_read(response)) if response.status == HTTPStatus.OK else {}
 
-    def _with_owner(self, details: Json) -> Json:
-        """Add the owner of a container's network. No list shows its changes, so it is inspected each time."""
-        if not owner_id(details) or bindings_of(details):  # Podman shows a pod's ports for each of its containers.
-            return details
-        owner = details
-        for _ in range(OWNERS_MAX):
-            if id := owner_id(owner):
-                status, owner = self._inspect(id)
-                if status not in (HTTPStatus.OK, HTTPStatus.NOT_FOUND):
-                    owner = self._running.get(id, {})
-        return details | {OWNER_KEY: owner} if owner else details
+    def _inspect_owner(self, id: str) -> Json:
+        """Return the details of a network's owner, or {}. No list shows its changes, so each one needs this."""
+        status, details = self._inspect(id)
+        return details if status in (HTTPStatus.OK, HTTPStatus.NOT_FOUND) else self._running.get(id, {})
 
     def changes(self) -> Iterator[str]:
         """Yield the ID of each container that may have changed, and "" when the events begin and end.
@@ -210,7 +205,18 @@ def bindings_of(details: Json) -> Json:
     return {}
 
 
-def _with_its_owner(details: Json) -> list[Json]:
+def _with_owner(details: Json, inspect: Callable[[str], Json]) -> Json:
+    """Add the owner of a container's network, if that is another container."""
+    if not owner_id(details) or bindings_of(details):  # Podman shows a pod's ports for each of its containers.
+        return details
+    owner = details
+    for _ in range(OWNERS_MAX):
+        if id := owner_id(owner):
+            owner = inspect(id)
+    return details | {OWNER_KEY: owner} if owner else details
+
+
+def _itself_and_owner(details: Json) -> list[Json]:
     return [details, details[OWNER_KEY]] if OWNER_KEY in details else [details]
 
 

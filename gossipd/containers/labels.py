@@ -11,6 +11,7 @@ from gossipd.config.source import did_you_mean
 from gossipd.containers.engine import SERVICE_LABEL, Json
 from gossipd.containers.network import NETWORK_LABEL, PORT_LABEL, Network, Unusable, means_loopback
 from gossipd.containers.traefik import TraefikLabels
+from gossipd.model.services.tags import place_of
 
 IGNORED_MAX = 3  # Further labels of a container that have no effect are only counted.
 NAME_LENGTH_MAX = 100  # In a message, the name of a label is cut to this length.
@@ -25,38 +26,36 @@ class Labels:
     def __init__(self, details: Json) -> None:
         self._labels: dict[str, str] = details["Config"]["Labels"]
         self.network = Network(details)
-        self._notes: list[str] = []
 
     def service(self) -> str:
         return str(self._value(SERVICE_LABEL, "name"))
 
-    def instance(self) -> Json:
-        """Return the item for a container that is running."""
+    def instance(self) -> tuple[Json, list[str]]:
+        """Return the item for a container that is running, and say which of its labels have no effect."""
         traefik = self._traefik()
         port = self._inner_port(traefik)
         place = self.network.place(port)
-        item: Json = {"name": self.service(), "port": place.port} | (
-            {"address": place.address} if place.address else {}
-        )
+        item: Json = {"name": self.service(), "port": place.port}
+        if place.address:
+            item["address"] = place.address
         item |= {key: self._value(label, key) for label, key in _SETTINGS.items() if label in self._labels}
         if item.get("http") and not item["http"].startswith("/"):
             item["http"] = self._outer_url(item["http"], port)
         if traefik:
             item["labels"] = traefik.translated(item["name"], port)
-        self._notes = traefik.notes
-        return item
+        return item, self._ignored(traefik.notes)
 
     def former_instance(self) -> Json:
         """Return the item for an exited container. Docker forgets a dynamic port, so the inner one stands in."""
         port = self._inner_port(self._traefik())
         return {"name": self.service(), "port": self.network.fixed_port(port) or port}
 
-    def ignored(self) -> list[str]:
-        """Say which labels have had no effect on the result of `instance`."""
+    def _ignored(self, notes: list[str]) -> list[str]:
+        """Return the first few messages about unknown labels and of `notes`."""
         unknown = [label[:NAME_LENGTH_MAX] for label in self._labels if _is_unknown(label)]
         texts = [f"the label {label} is unknown{did_you_mean(label, _KNOWN)}" for label in unknown[:IGNORED_MAX]]
-        texts = (texts + self._notes)[:IGNORED_MAX]
-        count = len(unknown) + len(self._notes)
+        texts = (texts + notes)[:IGNORED_MAX]
+        count = len(unknown) + len(notes)
         return texts if count == len(texts) else [*texts, f"it has {count} unknown or unusable labels in all"]
 
     def _value(self, label: str, key: str) -> Any:
@@ -77,7 +76,7 @@ class Labels:
         host = url.authority.removesuffix(f":{url.port}")
         place = self.network.place_beside(announced, url.port)
         if means_loopback(url.host) and not self.network.is_host:
-            host = f"[{place.address}]" if ":" in place.address else place.address or place.loopback
+            return f"{url.scheme}://{place_of(place.address or place.loopback, place.port)}{url.path}"
         return f"{url.scheme}://{host}:{place.port}{url.path}"
 
 

@@ -109,8 +109,7 @@ def _read(details: Json, origin: str, former: Json) -> _Container:
     if is_running(details) and (problem := labels.network.owner_problem()):
         problems = [problem]
     if is_running(details) and not problems:
-        item = labels.instance()
-        problems = labels.ignored()
+        item, problems = labels.instance()
         if state["Status"] == "paused":
             item["held"] = "stopped"
         elif health_of(details) in ("starting", "unhealthy"):

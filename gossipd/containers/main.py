@@ -21,6 +21,7 @@ from threading import Thread
 
 from gossipd import __version__
 from gossipd.base.boot import booted_at
+from gossipd.base.paths import SERVICE_USER
 from gossipd.base.text import printable
 from gossipd.config.service_lists import PROBLEMS_MAX, read_list
 from gossipd.config.source import read_json
@@ -39,7 +40,6 @@ STALE_AFTER = "1m"
 EVENTS_MAX = 1000  # While this many events wait, no further ones are read.
 FILE_MODE = 0o640  # Labels may contain password hashes.
 PUBLIC_MODE = 0o644
-DAEMON_USER = "_gossipd"
 
 
 class Output:
@@ -92,7 +92,7 @@ class Output:
         users = {os.stat(os.path.dirname(self._path) or ".").st_uid}
         groups = set()
         with suppress(KeyError):
-            users.add(pwd.getpwnam(DAEMON_USER).pw_uid)
+            users.add(pwd.getpwnam(SERVICE_USER).pw_uid)
         with suppress(OSError):
             if (status := os.stat(engine.path)).st_mode & stat.S_IWGRP:
                 groups.add(status.st_gid)

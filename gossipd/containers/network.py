@@ -85,7 +85,7 @@ class Network:
             address = instance_host(binding["HostIp"])
             if not address:
                 is_ipv6_only = binding["HostIp"] == "::" and binding | {"HostIp": "0.0.0.0"} not in bindings
-                return Place(int(binding["HostPort"]), "", "[::1]" if is_ipv6_only else "localhost")
+                return Place(int(binding["HostPort"]), "", "::1" if is_ipv6_only else "localhost")
             if not means_loopback(address):
                 return Place(int(binding["HostPort"]), address)
         if bindings:

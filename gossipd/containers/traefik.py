@@ -75,10 +75,9 @@ class TraefikLabels:
                 self._translate_check(values, balancer, announced, served)
         if self._implies_udp_port():
             ports = self._network.ports("udp")
+            inner = announced if announced in ports else min(ports, default=announced)
             try:
-                outer = self._outer_port(
-                    announced, announced if announced in ports else min(ports or [announced]), "udp"
-                )
+                outer = self._outer_port(announced, inner, "udp")
             except Unusable as error:
                 outer = CLOSED_PORT
                 self.notes.append(f"its UDP router does not work, because {error}")

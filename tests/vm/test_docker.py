@@ -123,7 +123,7 @@ def test_a_rollout_keeps_the_files_of_a_volume_once_it_has_a_name(web1, lb):
     build(web1, "0", options="--change 'VOLUME /data'")
     migrate = "  migrate: {image: shop, command: [/bin/busybox, touch, /root/migrated], volumes: ['/root:/root']}\n"
     needs = "    depends_on: {migrate: {condition: service_completed_successfully}}\n"
-    services = f"{migrate}  web:\n    image: shop\n    ports: ['8080']{ROUTED}{needs}"
+    services = f"{migrate}  web:\n    image: shop\n    ports: ['8100-8109:8080']{ROUTED}{needs}"
     compose_up(web1, services)
     web1.run(f"rm /root/migrated; {ROLLOUT} --renew-anon-volumes --drain 0 && test ! -e /root/migrated")
     read(web1, lb, "Migrations and volumes")

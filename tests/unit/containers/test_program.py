@@ -60,6 +60,15 @@ def host():
         yield Host(lab)
 
 
+@pytest.fixture
+def process(host):
+    """Return the main process of a container that has been listed."""
+    process = host.lab.spawn("container", ["sleep", "600"])
+    host.docker.change("start", container(Pid=process.pid))
+    host.update()
+    return process
+
+
 def test_a_container_is_inspected_only_after_a_change_or_a_minute(host):
     def requests(*arguments):
         assert host.update(*arguments) == ([32768], [])
@@ -175,10 +184,7 @@ def test_a_container_that_the_engine_has_told_to_stop_is_held_until_it_answers(h
 
 
 @pytest.mark.parametrize("events", [[], [("kill", container(), 15)]])
-def test_without_the_engine_a_container_is_held_when_its_process_has_ended(host, events):
-    process = host.lab.spawn("container", ["sleep", "600"])
-    host.docker.change("start", container(Pid=process.pid))
-    host.update()
+def test_without_the_engine_a_container_is_held_when_its_process_has_ended(host, process, events):
     host.engine_ends(*events)
     host.update()
     assert host.held() == {32768: ""}
@@ -191,10 +197,7 @@ def test_without_the_engine_a_container_is_held_when_its_process_has_ended(host,
     assert host.held() == {32768: "exited"}
 
 
-def test_a_list_that_lags_behind_an_exit_does_not_hide_it(host):
-    process = host.lab.spawn("container", ["sleep", "600"])
-    host.docker.change("start", container(Pid=process.pid))
-    host.update()
+def test_a_list_that_lags_behind_an_exit_does_not_hide_it(host, process):
     process.kill()
     process.wait()
     host.update()
@@ -203,10 +206,7 @@ def test_a_list_that_lags_behind_an_exit_does_not_hide_it(host):
     assert host.held() == {32768: "exited"}
 
 
-def test_a_container_is_held_while_a_request_waits_for_the_engine_to_start(host):
-    process = host.lab.spawn("container", ["sleep", "600"])
-    host.docker.change("start", container(Pid=process.pid))
-    host.update()
+def test_a_container_is_held_while_a_request_waits_for_the_engine_to_start(host, process):
     host.docker.is_ready.clear()
     with ThreadPoolExecutor() as pool:
         update = pool.submit(host.update)
@@ -252,6 +252,14 @@ def test_a_container_in_the_network_of_another_has_the_ports_of_that(host, publi
         assert (ports, problems) == ([expected], [])
     else:
         assert ports == [] and problems[0].endswith(expected)
+
+
+def test_the_owner_of_a_network_is_inspected_once_for_each_list(host):
+    vpn = unlabelled(container("vpn"))
+    host.docker.containers = {"vpn": vpn, "app-1": sharing(vpn), "app-2": sharing(vpn, "app-2")}
+    for _ in range(2):
+        host.update()
+        assert host.docker.requests.count("/containers/vpn/json") == 1
 
 
 def test_a_container_follows_the_one_whose_network_it_uses(host):
