@@ -15,6 +15,7 @@ import sys
 import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from functools import partial
 from math import inf
 from queue import Empty, Queue
 from threading import Thread
@@ -28,8 +29,9 @@ from gossipd.config.source import read_json
 from gossipd.containers.engine import WATCH_S, Engine, EngineError, Json
 from gossipd.containers.listing import listing
 from gossipd.errors import ConfigError
+from gossipd.files.links import resolve
 from gossipd.files.permissions import restrict_reading
-from gossipd.files.writer import remove_file, write_file
+from gossipd.files.writer import recreate_file, remove_file, write_file
 
 RELIST_S = 5.0
 RETRY_S = 1.0
@@ -80,7 +82,12 @@ class Output:
         if len(problems) > PROBLEMS_MAX:
             shown = [*problems[: PROBLEMS_MAX - 1], f"the log of gossipd-containers has all {len(problems)} problems"]
         text = json.dumps({"services": services, "problems": shown, "stale_after": STALE_AFTER}, indent=1)
-        write_file(self._path, f"{text}\n".encode(), FILE_MODE, prepare=lambda file: self._share(file, engine))
+        data = f"{text}\n".encode()
+        share = partial(self._share, engine=engine)
+        try:  # The old file's group may be one that this program no longer has, so the new file inherits nothing.
+            recreate_file(resolve(self._path), data, FILE_MODE, share)
+        except OSError:  # The file may be a mount point, or its directory may not be writable.
+            write_file(self._path, data, FILE_MODE, prepare=share)
         for problem in sorted(set(problems).difference(self._problems)):
             _say(problem)
         self._services = services

@@ -309,6 +309,26 @@ def test_only_the_daemon_can_read_a_file_that_was_public(host, monkeypatch):
     assert host.file.stat().st_mode & 0o777 == 0o640
 
 
+def test_the_file_gets_the_group_of_the_program_instead_of_keeping_its_old_one(host):
+    host.update()
+    os.chown(host.file, -1, max(os.getgroups(), default=-1) if os.geteuid() else 778)
+    host.update(REFRESH_S)
+    assert host.file.stat().st_gid == os.getegid()
+
+
+def test_a_link_is_followed_and_a_file_that_cannot_be_replaced_is_overwritten(host, monkeypatch):
+    def busy(*arguments, **options):
+        raise OSError(errno.EBUSY, "Device or resource busy")
+
+    target = host.file.with_name("target")
+    host.file.symlink_to(target)
+    host.update()
+    target.write_text("")
+    monkeypatch.setattr(os, "replace", busy)
+    assert host.update(REFRESH_S) == ([32768], [])
+    assert host.file.is_symlink() and not [*target.parent.glob("*.new")]
+
+
 def test_without_acls_the_daemon_can_still_read_the_file_and_the_log_says_who_else_can(host, monkeypatch, capsys):
     def unsupported(*arguments):
         raise OSError(errno.ENOTSUP, "Operation not supported")
