@@ -6,7 +6,10 @@ Each change costs a broadcast, and an event on every member, so the state change
   connection counts immediately too, and any other failure if a second check, CONFIRM_S later, fails as well.
 * The service is held down until `rise` checks in a row have passed. If it has failed within CALM_S of its previous
   return, it must also keep passing for HOLD_MIN_S, and twice as long after each further such failure, up to HOLD_MAX_S.
-* While the service stays down, the reason changes at most once in REASON_INTERVAL_S.
+* While the service stays down, it keeps its reason until no check has given that for REASON_INTERVAL_S. One cause can
+  have several reasons: connections to a host that is off time out and fail in turn. A reason that has been replaced
+  therefore returns only after REASON_RETURN_S and REASON_RETURN_CHECKS without the current one. A reason that states
+  what is so at present, such as "its check passes", is not kept for that long, because it would be false.
 
 A service that flaps therefore causes about six changes a minute at worst.
 """
@@ -22,6 +25,10 @@ CALM_S = 120.0
 HOLD_MIN_S = 2.0
 HOLD_MAX_S = 30.0
 REASON_INTERVAL_S = 10.0
+REASON_RETURN_S = 60.0
+REASON_RETURN_CHECKS = 5  # With a long interval, every single check outlasts REASON_RETURN_S.
+
+_PRESENT_REASONS = (STOPPED, RISING, FLAPPING)  # The others say how a check has failed.
 
 
 class ServiceHealth:
@@ -33,6 +40,9 @@ class ServiceHealth:
         self.held_for = ""  # This is RISING or FLAPPING if the service is down although its last check has passed.
         self.streak = 0  # This many results in a row have contradicted the state.
         self._changed_at = -inf
+        self._confirmed_at = -inf  # A check last gave `reason` at this time,
+        self._other_results = 0  # and this many have given other reasons since.
+        self._replaced: set[str] = set()  # The earlier reasons since the service was last up.
         self._passing_since = inf
         self._hold_s = 0.0
         self._has_failed_before = False
@@ -82,11 +92,20 @@ class ServiceHealth:
             self.recheck_at = now + CONFIRM_S
 
     def _change_reason(self, reason: str, now: float) -> None:
-        """Change the reason of a service that is down, unless it has changed recently."""
-        if self.reason == STARTING or now >= self._changed_at + REASON_INTERVAL_S:
+        """Confirm the reason of a service that is down, or replace it if it is out of date."""
+        self._other_results += 1
+        if self.reason in (reason, STARTING) or self._gives_way_to(reason, now):
             self._change(reason, now)
 
+    def _gives_way_to(self, reason: str, now: float) -> bool:
+        if reason in self._replaced and self.reason not in _PRESENT_REASONS:
+            return now >= self._confirmed_at + REASON_RETURN_S and self._other_results >= REASON_RETURN_CHECKS
+        return now >= self._confirmed_at + REASON_INTERVAL_S
+
     def _change(self, reason: str, now: float) -> None:
+        self._confirmed_at = now
+        self._other_results = 0
         if reason != self.reason:
+            self._replaced = self._replaced | {self.reason} if reason else set()
             self.reason = reason
             self._changed_at = now

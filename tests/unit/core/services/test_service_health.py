@@ -183,3 +183,51 @@ def test_the_passes_for_rise_count_towards_the_hold_down():
     for now, held_for in ((11.0, "rising"), (12.0, "flapping"), (13.0, "")):
         health.record("", now, rise=2)
         assert (health.held_for, bool(health.reason)) == (held_for, bool(held_for))
+
+
+def changes_of(results, interval_s=1.0):
+    """Return the time and the new reason of each change that these results cause in a service that starts."""
+    health = ServiceHealth("starting")
+    changes = []
+    for turn, result in enumerate(results):
+        before = health.reason
+        health.record(result, turn * interval_s, rise=3)
+        if health.reason != before:
+            changes.append((turn * interval_s, health.reason))
+    return changes
+
+
+@pytest.mark.parametrize("other", ["network", "http-502", "stopped", ""])
+def test_results_that_alternate_keep_the_first_reason(other):
+    assert changes_of(["timeout", other, other] * 200) == [(0, "timeout")]
+
+
+@pytest.mark.parametrize(("interval_s", "run"), [(1, 59), (10, 5), (300, 1), (300, 4)])
+def test_results_that_alternate_slowly_change_the_reason_once(interval_s, run):
+    changes = changes_of((["timeout"] * run + ["network"] * run) * 20, interval_s)
+    assert [reason for _, reason in changes] == ["timeout", "network"]
+
+
+def test_a_lasting_new_reason_shows_ten_seconds_after_the_last_check_with_the_old_one():
+    assert changes_of(["network", "timeout"] * 50 + ["refused"] * 20) == [(0, "network"), (98 + 10, "refused")]
+
+
+@pytest.mark.parametrize(("interval_s", "after_s"), [(1, 60), (100, 500)])
+def test_an_earlier_reason_returns_after_a_minute_and_five_checks(interval_s, after_s):
+    changes = changes_of(["timeout"] + ["refused"] * 20 + ["timeout"] * 70, interval_s)
+    assert changes[2:] == [(20 * interval_s + after_s, "timeout")]
+
+
+def test_a_unit_that_is_active_again_is_not_called_stopped_for_a_minute():
+    changes = changes_of(["refused"] + (["stopped"] * 20 + ["refused"] * 20) * 5)
+    assert changes == [(0, "refused"), (10, "stopped"), (30, "refused")]
+
+
+def test_a_check_that_fails_again_is_not_said_to_pass():
+    changes = changes_of(["refused"] + ["", "", "refused"] * 20, interval_s=10)
+    assert changes == [(0, "refused"), (10, "rising"), (30, "refused")]
+
+
+def test_a_return_is_not_delayed_and_the_next_failure_knows_no_earlier_reasons():
+    changes = changes_of(["timeout"] + ["refused"] * 10 + [""] * 3 + ["refused"] + ["timeout"] * 10)
+    assert changes == [(0, "timeout"), (10, "refused"), (13, ""), (14, "refused"), (24, "timeout")]

@@ -557,3 +557,14 @@ async def test_an_instance_is_checked_at_its_address():
         assert await machine.tag_after(0.2) == "0:down:refused:80@192.0.2.9/refused"
         (trouble,) = machine.troubles()
         assert "nothing listens at 192.0.2.9:80" in trouble.reason and "check the server at 192.0.2.9" in trouble.advice
+
+
+@in_virtual_time
+async def test_a_host_that_is_off_is_announced_and_logged_once(caplog):
+    async with a_machine(WEB, error=errno.EHOSTUNREACH, status=None) as machine:
+        tags = set()
+        for error in (0, errno.EHOSTUNREACH) * 20:
+            machine.error = error
+            tags.add(await machine.tag_after(3.0))
+        assert tags == {"80:down:network"}
+        assert [record.args[:2] for record in caplog.records] == [("web", "network")]
