@@ -12,6 +12,7 @@ from gossipd.ctl.commands.web.data import HISTORY_LINES_MAX, page_data
 from gossipd.ctl.commands.web.sources import Change
 from gossipd.ctl.connection import remote_host
 from gossipd.ctl.history import NO_RESULT, as_history
+from gossipd.model.health.history import MARKED_AS_LEFT
 from tests.support.web_readings import NOW, change, history_of, member, reading
 
 
@@ -80,3 +81,11 @@ def test_the_page_has_the_newest_lines():
 def test_only_another_machine_is_remote():
     addresses = ("web1:7373", "[fd47::1]:1", "[::1]:1", "127.0.0.2:1", "localhost:1", "./a:b")
     assert [*map(remote_host, addresses)] == ["web1", "fd47::1", "", "", "", ""]
+
+
+@pytest.mark.parametrize("logged", [[], [MARKED_AS_LEFT]])
+def test_a_leave_on_the_page_has_the_reason_of_the_journal_and_not_that_of_the_failure(logged):
+    members = [member("a"), member("b", "left", since=-60, State="dead", Reason="port refused")]
+    changes = [change(-59.9, "member-leave", "b", reason=reason) for reason in logged]
+    episodes = history_of(reading(members), changes=changes).episodes
+    assert [(one.state, one.reason) for one in episodes] == [("left", logged[0] if logged else None)]

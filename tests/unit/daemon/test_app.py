@@ -38,6 +38,7 @@ from gossipd.daemon.rpc import listeners as rpcsocket
 from gossipd.daemon.state.store import StateStore
 from gossipd.daemon.system.systemd import SocketStore
 from gossipd.errors import GossipdError
+from gossipd.model.health.history import FORGOTTEN
 from tests.support.virtual import in_real_time, in_virtual_time, until
 from tests.unit.daemon.rpc.fakes import NoLog
 from tests.unit.daemon.rpc.test_server import Caller
@@ -145,10 +146,13 @@ async def test_two_daemons_join_by_rpc_and_log_what_they_see(tmp_path, caplog):
         assert await second.join([f"127.0.0.1:{member.port}"]) == 1
         for client in (first, second):
             assert {member.name for member in await client.members()} == {"ann", "bea"}
+        port = next(member.port for member in await first.members() if member.name == "bea")
         await second.leave()
+        await first.forget("bea")
         await first.leave()
     assert outcome.code == EXIT_ENDED
     assert "member-join name=bea" in caplog.text and "member-leave name=bea" in caplog.text
+    assert f"member-reap name=bea address=127.0.0.1:{port} why={FORGOTTEN!r}" in caplog.text
 
 
 @in_real_time

@@ -28,6 +28,7 @@ from gossipd.ctl.text.reasons import gist_of
 from gossipd.ctl.text.tables import note_on_cuts
 from gossipd.ctl.text.terminal import COLUMNS_DEFAULT, terminal_size
 from gossipd.ctl.text.wrapping import fill_lines
+from gossipd.model.health.history import MARKED_AS_LEFT
 from gossipd.model.members.tag_changes import describe_tag_changes
 
 COUNT_MAX = 10**9  # the upper limit of --count
@@ -137,8 +138,8 @@ def _as_change(kind: str, member: Member) -> Change:
     """Return the event about one member in the form that is laid out for a terminal."""
     previous = member.previous or {}
     parts = []
-    if kind in KINDS_WITH_REASON and member.reason:
-        parts.append(gist_of(member.reason))
+    if reason := _event_reason(kind, member):
+        parts.append(gist_of(reason))
     elif "status" in previous:
         parts.append(f"was {previous['status']}")
     if "address" in previous:
@@ -286,9 +287,16 @@ def _describe_change(kind: str, member: Member) -> str:
         parts.append(f"was at {previous['address']}")
     if "tags" in previous:
         parts.append(f"tags were {tags_text(previous['tags']) or 'none'}")
-    if kind in KINDS_WITH_REASON and member.reason:
-        parts.append(member.reason)
+    if reason := _event_reason(kind, member):
+        parts.append(reason)
     return "  " + printable(", ".join(parts)) if parts else ""
+
+
+def _event_reason(kind: str, member: Member) -> str | None:
+    """Return the reason for an event about a member, if its line shows one."""
+    if kind == "member-leave" and (member.previous or {}).get("status") == "failed":
+        return MARKED_AS_LEFT  # The member still has the reason of its failure.
+    return member.reason if kind in KINDS_WITH_REASON else None
 
 
 def event_json(event: Event) -> dict[str, object]:

@@ -96,7 +96,8 @@ def _member_episodes(cluster: Cluster) -> Iterator[Episode]:
         elif state is State.SUSPECT:
             yield Episode(name, state, start, inf, member.reason)
         elif state is State.LEFT and member.since is not None:
-            yield Episode(name, state, start, start, member.reason)
+            # After a force-leave, a member still has the state and the reason of its failure.
+            yield Episode(name, state, start, start, member.reason if member.state == "left" else None)
 
 
 def _trouble_episodes(cluster: Cluster) -> Iterator[Episode]:
@@ -236,6 +237,7 @@ def _merge(episodes: Iterable[Episode]) -> list[Episode]:
                 last.ending = one.ending
             last.end = max(last.end, one.end)
             last.group_id = last.group_id or one.group_id
+            last.reason = last.reason or one.reason
         else:
             copy = Episode(one.name, one.state, one.start, one.end, one.reason, one.group_id, one.ending)
             latest[one.state, one.name] = copy

@@ -5,19 +5,27 @@ from __future__ import annotations
 import logging
 from dataclasses import replace
 
-from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MemberEvent, UserEvent
-from gossipd.core.swim.table import Member
+import pytest
+import trio
+
+from gossipd.core.commands import ForceLeave, Forget
+from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MemberEvent, UserEvent
+from gossipd.core.swim.table import Member, MemberState
 from gossipd.daemon.log.member_events import (
     FAILURE_LINES_MAX,
     OTHER_LINES_MAX,
     SUMMARY_FIELDS_MAX,
     SUMMARY_NAMES_MAX,
+    explain_removals,
     log_member_event,
     log_troubles,
 )
 from gossipd.model.health.advice import advise
+from gossipd.model.health.history import FORGOTTEN, MARKED_AS_LEFT
 from gossipd.model.health.troubles import Trouble, TroubleCause
 from tests.support.members import build_member
+from tests.support.virtual import in_virtual_time
+from tests.unit.daemon.test_cluster import a_cluster
 
 
 def a_member(name: str, reason: str = "") -> Member:
@@ -117,3 +125,55 @@ def test_each_member_of_an_event_is_logged_with_its_own_address_and_reason(caplo
         "member-failed name=bea address=192.0.2.1:7946 why='refused'",
         "member-failed name=cal address=192.0.2.2:7946 why='silent'",
     ]
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        (Forget("n3"), [(MEMBER_LEAVE, FORGOTTEN), (MEMBER_REAP, FORGOTTEN)]),
+        (ForceLeave("n3", True), [(MEMBER_LEAVE, FORGOTTEN), (MEMBER_REAP, FORGOTTEN)]),
+        (ForceLeave("n3", False), [(MEMBER_LEAVE, MARKED_AS_LEFT)]),
+    ],
+)
+@in_virtual_time
+async def test_every_member_logs_a_removal_as_such_and_handlers_keep_the_reason_of_the_failure(command, expected):
+    async with a_cluster(3) as (sender, receiver, failed):
+        failed.kill()
+        await trio.sleep(60)
+        heard = {sender: [], receiver: []}
+        reasons = {daemon: daemon.engine.node.member("n3").reason for daemon in heard}
+        for daemon, events in heard.items():
+            daemon.engine.add_listener(events.append)
+        await sender.engine.result_of(command)
+        await trio.sleep(10)
+        for daemon, events in heard.items():
+            logged = [explain_removals(event, daemon.engine.node.host.snapshot.pruned) for event in events]
+            assert [(event.kind, event.members[0].reason) for event in logged] == expected
+            assert {event.members[0].reason for event in events} == {reasons[daemon]}
+
+
+@pytest.mark.parametrize(
+    ("kind", "state", "reason", "forgotten", "logged"),
+    [
+        (MEMBER_REAP, MemberState.DEAD, "no response", "cal", None),
+        (MEMBER_REAP, MemberState.LEFT, "left", "bea", FORGOTTEN),
+        (MEMBER_LEAVE, MemberState.LEFT, "left", "bea", "left"),
+        (MEMBER_LEAVE, MemberState.LEFT, "", "bea", FORGOTTEN),
+        (MEMBER_LEAVE, MemberState.DEAD, "no response", "bea", FORGOTTEN),
+        (MEMBER_LEAVE, MemberState.DEAD, "no response", "cal", "no response"),
+        (MEMBER_FAILED, MemberState.DEAD, "no response", "bea", "no response"),
+    ],
+)
+def test_only_what_a_request_has_caused_is_logged_as_forgotten(caplog, kind, state, reason, forgotten, logged):
+    member = a_member("bea", reason)
+    member.state = state
+    lines(caplog, explain_removals(MemberEvent(kind, [member]), {forgotten}))
+    assert dict(caplog.records[0].fields).get("GOSSIPD_REASON") == logged
+
+
+@pytest.mark.parametrize(("kept", "reason"), [(0, FORGOTTEN), (1, None)])
+def test_a_summary_says_forgotten_if_all_its_members_are(caplog, kept, reason):
+    names = [f"n{i}" for i in range(OTHER_LINES_MAX + 2)]
+    event = MemberEvent(MEMBER_REAP, [a_member(name) for name in names])
+    lines(caplog, explain_removals(event, names[: len(names) - kept]))
+    assert dict(caplog.records[-1].fields).get("GOSSIPD_REASON") == reason

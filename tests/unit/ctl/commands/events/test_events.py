@@ -21,6 +21,7 @@ from gossipd.ctl.commands.events import command as events
 from gossipd.ctl.since import with_date
 from gossipd.ctl.text.output import RED, colored
 from gossipd.daemon.log.member_events import SUMMARY_FIELDS_MAX
+from gossipd.model.health.history import MARKED_AS_LEFT
 from gossipd.model.health.incidents import GAP_MAX_S
 from tests.support.processes import WAIT_S
 from tests.support.screens import assert_screen
@@ -493,3 +494,10 @@ def test_since_accepts_the_time_that_the_command_prints(ctl, machine, monkeypatc
     monkeypatch.setattr(journal, "read_events", lambda since, *_, **__: passed.append(since) or [])
     ctl("events", "--since", event_lines.change_line(LOCAL_MORNING, {"event": "", "member": ""}).strip())
     assert passed == [f"--since=@{LOCAL_MORNING:.6f}"]
+
+
+@pytest.mark.parametrize(("was", "reason"), [("failed", MARKED_AS_LEFT), ("alive", "port refused")])
+def test_a_leave_does_not_repeat_the_reason_of_a_failure(ctl, daemon, was, reason):
+    member = a_member("bea", 9, status="left", reason="port refused", previous={"status": was})
+    daemon.events = [MemberEvent("member-leave", [member])]
+    assert ctl("events", "--count=1")[1].endswith(f"  was {was}, {reason}\n")
