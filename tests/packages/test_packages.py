@@ -27,6 +27,7 @@ SHIPPED = (
     r"etc/gossipd/gossipd\.toml",
     r"etc/needrestart/conf\.d/gossipd\.conf",
     r"(usr/)?lib/systemd/system/gossipd[\w@-]*\.(service|socket|target)",
+    r"(usr/)?lib/systemd/system/wg-quick@\.service\.d/gossipd\.conf",
     r"usr/(bin|libexec)/gossip[\w-]+",
     r"usr/lib/systemd/system-generators/gossipd-drain-generator",
     r"usr/lib/(sysusers|tmpfiles)\.d/gossipd\.conf",
