@@ -242,7 +242,7 @@ def ask_and_wait(
 def write_snapshot(host: Host) -> bytes:
     """Write the node's current snapshot to `host.disk` and return it. This also works after the process has died."""
     host.core.serf.snapshot.record_member_clock(host.core.serf.clocks.member.time)
-    host.disk = host.core.serf.snapshot.serializer(host.settings.get(WALL_OFFSET, 0.0))()
+    host.disk = host.core.serf.snapshot.serializer(host.settings.get(WALL_OFFSET, 0.0) + host.lag_s)()
     return host.disk
 
 

@@ -18,6 +18,7 @@ from gossipd.core.swim.memberlist import Memberlist
 from gossipd.errors import WireError
 from tests.sim.checkers import status_at
 from tests.sim.histories.fleet import Fleet
+from tests.sim.histories.mails import mails_of
 from tests.sim.world import RUNNING, World
 from tests.support.serf import SerfBench
 
@@ -62,6 +63,44 @@ def test_neither_does_one_whose_peers_have_been_upgraded(monkeypatch):
 def test_neither_does_one_that_was_suspended():
     history = "new a b c e; wait 5; split b; pause b 300; wait 20; leave e; wait 270; heal; wait 90; new d"
     assert views(play(f"{history}; wait 60", tombstone_timeout_s=100), "e") == {"b": "failed"}
+
+
+@pytest.mark.parametrize("others", ["a", "a d f"])
+@pytest.mark.parametrize("comeback", ["restore b", "split b; restore b; wait 20; heal"])
+def test_neither_does_a_virtual_machine_whose_clocks_have_stood_still(others, comeback):
+    history = f"new {others} b e; wait 5; suspend b; wait 20; leave e; skip 25; wait 20; {comeback}; wait 40"
+    world = play(f"{history}; restart b; wait 15; new g; wait 10")
+    assert views(world, "e") == {"b": "failed"}
+    assert [kind for _, kind, name in world.hosts["a"].events if name == "e"][-1] == "member-reap"
+
+
+@pytest.mark.parametrize("arrival", ["move_in s", "move_in s; split s; wait 70; heal"])
+def test_a_machine_from_another_cluster_keeps_its_former_members_to_itself(arrival):
+    world = play(f"new a b; wait 5; {arrival}; wait 20; restart s; wait 15; new d; wait 10")
+    assert [views(world, f"s-{state}") for state in ("live", "failed", "left")] == [
+        {"s": status} for status in ("failed", "failed", "left")
+    ]
+
+
+@pytest.mark.parametrize(
+    "history", ["suspend b; wait 20; leave e; skip 25; wait 20; restore b", "move_in s; wait 30; restart s"]
+)
+def test_it_sends_no_alert_about_them_either(history):
+    mails = mails_of(f"new a b d e; wait 25; {history}; wait 100")
+    assert {name for mail in mails for group in mail["groups"] + mail["open"] for name in group["members"]} <= {"b"}
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        "kill c; wait 9; restart a; wait 5; new d e",
+        "cut a c; new d; wait 9; start a",
+        "cut a c; start a; wait 1; new d e",
+    ],
+)
+def test_new_members_learn_of_a_failure_from_a_lone_member_that_has_restarted(history):
+    world = play(f"new a c; wait 5; {history}; wait 40")
+    assert views(world, "c") == {host.name: "failed" for host in world.running()}
 
 
 def test_a_new_member_reports_a_missing_one_without_listing_it():
@@ -143,6 +182,14 @@ def test_records_become_stale_after_a_long_time_without_a_push_pull(settings, li
     merged_at = serf.departures.failed["a"].since
     states = [decode_push_pull(serf.local_state(True, merged_at + after_s)) for after_s in (limit_s, limit_s + 1)]
     assert [state.departures[0].is_stale for state in states] == [False, True]
+
+
+@pytest.mark.parametrize(("ltime", "is_stale", "is_listed"), [(4, True, False), (5, True, True), (4, False, True)])
+def test_a_receiver_ignores_a_stale_record_below_its_horizon(ltime, is_stale, is_listed):
+    serf = merged(
+        encode_push_pull(PushPullState(9, {}, [], 1, 1, horizon=5)), failures(["a"], ltime=ltime, is_stale=is_stale)
+    )
+    assert ("a" in serf.departures.failed) == is_listed
 
 
 def test_a_host_without_a_member_adds_no_departures():

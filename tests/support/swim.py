@@ -48,6 +48,9 @@ class RecordingDelegate:
     def on_update(self, member: Member, now: float, out: list[Effect]) -> None:
         self.events.append(f"update {member.name}")
 
+    def may_be_retired(self, name: str) -> bool:
+        return False
+
     def on_old_record(self, known: Alive, now: float, out: list[Effect], is_dead: bool = False) -> bool:
         return False
 

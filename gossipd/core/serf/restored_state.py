@@ -51,6 +51,7 @@ class RestoredState:
     silences: dict[str, Silence] = field(default_factory=dict)  # By ID.
     stops: dict[str, Stop] = field(default_factory=dict)
     horizon: int = 0  # See members/stale_departures.py.
+    withheld: frozenset[str] = frozenset()  # The same.
     wall_offset_s: float = field(default=0.0, compare=False)  # With this, the parser has converted the Unix times.
     booted_at: float = field(default=inf, compare=False)  # The machine's last boot, if it is known.
 
@@ -128,6 +129,7 @@ class RestoredState:
         self.stops = {}
         self.pruned = {}
         self.silences = {}
+        self.withheld = frozenset()
         self.clock = self.event_clock = self.query_clock = self.horizon = 0
 
     def peers(self, local_name: str) -> dict[str, Address]:

@@ -20,6 +20,7 @@ gossipd adds these lines, which Serf skips as comments:
     # since: NAME TIME NUMBER   When a member departed, in Unix seconds, and its incarnation. A failed member with a
                                 time but no metadata has been reaped, and is missing.
     # secondhand: NAME          This node knows a departed member only from the record of a peer.
+    # withheld: NAME            The cluster does not know a former member, so this node does not pass it on.
     # horizon: N                Stale records count only from this Lamport time on. The default lies above `clock`.
     # stopped: NAME HEX         The metadata of a member that stopped for a while.
     # status: NAME N            The Lamport time of the last intent about a member.
@@ -79,6 +80,7 @@ _FAILED = b"# failed: "
 _LEFT = b"# left: "
 _SINCE = b"# since: "
 _SECONDHAND = b"# secondhand: "
+_WITHHELD = b"# withheld: "
 _HORIZON = b"# horizon: "
 _TAGS = b"# tags: "
 _STOPPED = b"# stopped: "
@@ -128,6 +130,7 @@ class SnapshotParser:
         # The hexadecimal metadata by name. It is decoded at the end, for the members that are still listed.
         self._tags: dict[str, bytes] = {}
         self._stopped: dict[str, bytes] = {}
+        self._withheld: set[str] = set()
         self._has_clock = False
         self._has_horizon = False
         self._runs_bytes = 0
@@ -157,6 +160,7 @@ class SnapshotParser:
             restored.warn(f"more than {self._members_max} members, {self._skipped_members} lines ignored")
         if not self._has_horizon:
             restored.horizon = _default_horizon(restored)
+        restored.withheld = frozenset(filter(restored.lists, self._withheld))
         restored.tags = self._decode_metadata(self._tags)
         restored.stopped = self._decode_metadata(self._stopped)
         restored.ends_in_newline = not self._partial_line and not self._skipping_line
@@ -225,6 +229,8 @@ class SnapshotParser:
             restored.pruned[name] = Prune(int(fields[3]), float(fields[2]) - self._wall_offset_s)
         elif line.startswith(_SECONDHAND) and (name := to_text(line.removeprefix(_SECONDHAND))) in restored.times:
             restored.times[name] = replace(restored.times[name], is_secondhand=True)
+        elif line.startswith(_WITHHELD) and restored.lists(name := to_text(line.removeprefix(_WITHHELD))):
+            self._withheld.add(name)
         elif fields := _HORIZON_LINE.fullmatch(line):
             restored.horizon = int(fields[1])
             self._has_horizon = True
@@ -363,6 +369,7 @@ def serialize(state: RestoredState, wall_offset_s: float, *, has_left: bool) -> 
     for name, time in state.times.items():
         lines.append(_SINCE + to_bytes(f"{name} {max(0.0, time.since + wall_offset_s):.3f} {time.incarnation}"))
     lines += [_SECONDHAND + to_bytes(name) for name, time in state.times.items() if time.is_secondhand]
+    lines += [_WITHHELD + to_bytes(name) for name in sorted(filter(state.lists, state.withheld))]
     if state.horizon != _default_horizon(state):
         lines.append(_HORIZON + b"%d" % state.horizon)
     lines += [_STATUS + to_bytes(f"{name} {ltime}") for name, ltime in state.status_ltimes.items()]

@@ -54,6 +54,9 @@ class Delegate(Protocol):
         False if the address is not a former one of this node; the record is then treated like any other claim.
         """
 
+    def may_be_retired(self, name: str) -> bool:
+        """Return True if a peer that has been away may list this member as alive, although it is gone for good."""
+
     def on_isolation(self, isolated: bool, silent_s: float, now: float, out: list[Effect]) -> None:
         """Handle the start of isolation or, if `isolated` is False, its end. No member has responded for `silent_s`."""
 

@@ -116,6 +116,39 @@ class Fleet:
             self._boot(machine, self._processes[machine.name].files)
             self._resolve_seeds(machine.name)
 
+    def restore(self, name: str) -> None:
+        """Continue a suspended machine. Only its wall clock shows how much time has passed."""
+        for machine in self._down(name):
+            if not machine.is_suspended:
+                self.start(name)
+                continue
+            self._model.delays.append((machine.ended_at, self._world.now - machine.ended_at))
+            self._model.faults.append(self._world.now)
+            self._mark_running(machine)
+            self._world.restore(name)
+            self.clock(name)
+            self._resolve_seeds(name)
+
+    def move_in(self, name: str) -> None:
+        """Start a machine whose snapshot is from another cluster, if there is a cluster for it to join."""
+        model = self._model
+        if name in model.machines or not self.promises.is_established():
+            return
+        other = World(self._world.seed, coordinates=False)
+        peers = f"{name}-live", f"{name}-failed", f"{name}-left"
+        fleet = Fleet(other)
+        fleet._numbers = count(200)
+        for step in f"new {name} {' '.join(peers)}; wait 3; kill {peers[1]}; stop {peers[2]}; wait 9".split(";"):
+            fleet.apply(step)
+        fleet._processes[name].save()
+        offset_s = other.hosts[name].settings[WALL_OFFSET] + other.now - self._world.now
+        self._world.add(name, start=False, wall_offset_s=offset_s)
+        self._world.readdress(name, ip := self._new_ip())
+        self._world.hosts[name].disk = other.hosts[name].disk
+        machine = Machine(name, ip, self._world.now, [one.name for one in model.running()], former_peers=peers)
+        self._boot(machine, {service: ("", {}) for service in SERVICES})
+        self._resolve_seeds(name)
+
     def start_behind(self, name: str) -> None:
         """Boot with the time of the last shutdown, as a machine without a hardware clock does."""
         for machine in self._down(name):
@@ -157,16 +190,20 @@ class Fleet:
 
     def _boot(self, machine: Machine, files: dict) -> None:
         world, name = self._world, machine.name
-        machine.status, machine.found_at, machine.witnesses, machine.stop = "alive", inf, set(), ""
-        machine.started_at = world.now
-        self._model.machines[name] = machine
-        self._model.forgotten.pop(name, None)
+        machine.found_at = inf
+        self._mark_running(machine)
         self._processes.pop(name, None)
         managed = service_tag(machine) | dict(self._handler_tags)
         world.restart(name, snapshot=world.hosts[name].disk, tags=dict(machine.tags), managed_tags=managed)
         self._processes[name] = Process(world, world.hosts[name], machine, files)
         self._handlers[name] = Handler(world, machine, self._processes[name], partial(self._on_run, machine))
         world.hosts[name].core.serf.roster.member_listeners.append(partial(self._note_if_alive, machine))
+
+    def _mark_running(self, machine: Machine) -> None:
+        machine.status, machine.witnesses, machine.stop, machine.is_suspended = "alive", set(), "", False
+        machine.started_at = self._world.now
+        self._model.machines[machine.name] = machine
+        self._model.forgotten.pop(machine.name, None)
 
     def _note_if_alive(self, observer: Machine, name: str) -> None:
         member = self._processes[observer.name].node.member(name)
@@ -236,6 +273,13 @@ class Fleet:
             self._end(machine, "failed", is_saved=False)
             self._world.silence(machine.name)
 
+    def suspend(self, *names: str) -> None:
+        """Save virtual machines. `restore` continues one, and `start` discards its memory."""
+        for machine in self._up(*names):
+            self._end(machine, "failed", is_saved=False)
+            machine.is_suspended = True
+            self._world.suspend(machine.name)
+
     def _end(self, machine: Machine, status: str, is_saved: bool) -> None:
         now = self._world.now
         machine.status = status
@@ -282,14 +326,14 @@ class Fleet:
         for machine in self._up(name) + self._down(name):
             if not machine.is_up:
                 self._await_exit(name)
-                machine.changed_at = self._world.now
+                machine.changed_at, machine.is_suspended = self._world.now, False
             machine.ip, machine.moved_at = self._new_ip(), self._world.now
             self._model.ever_left.add(name)
             self._world.readdress(name, machine.ip)
             if machine.is_up:
                 machine.witnesses = set()
                 self._model.faults.append(self._world.now)
-                effects = self._processes[name].node.move(pack_ip(machine.ip), PORT, self._world.now)
+                effects = self._processes[name].node.move(pack_ip(machine.ip), PORT, self._processes[name].clock())
                 self._world.run_in_core(self._world.hosts[name], lambda now, out, effects=effects: out.extend(effects))
 
     def tag(self, name: str) -> None:
@@ -346,9 +390,8 @@ class Fleet:
             host.settings[WALL_OFFSET] += machine.clock_lag_s or float(seconds)
             machine.clock_lag_s = 0.0
             machine.clock_error_s += abs(float(seconds))
-            self._world.run_in_core(
-                host, partial(process.node.serf.events.note_wall_offset, host.settings[WALL_OFFSET])
-            )
+            offset_s = host.settings[WALL_OFFSET] + host.lag_s
+            self._world.run_in_core(host, partial(process.node.serf.events.note_wall_offset, offset_s))
             process.save()
 
     def slow(self, name: str) -> None:

@@ -36,6 +36,8 @@ class Machine:
     created_lag_s: float = 0.0  # That lag at its creation, if it has rebooted before the correction.
     clock_error_s: float = 0.0  # The sum of all such lags and of all steps of its wall clock.
     is_paused: bool = False
+    is_suspended: bool = False  # It counts as failed, but its memory has been saved.
+    former_peers: tuple[str, ...] = ()  # The members of the cluster from which it was moved.
     found_at: float = inf  # When its current process first listed another member.
     joined_at: float = inf  # When it was first in touch with another member.
     met: dict[str, float] = field(default_factory=dict)  # When it was last in touch with each name.

@@ -53,7 +53,7 @@ class Process:
     def __init__(self, world: World, host: Host, machine: Machine, files: dict[str, tuple[str, dict]]) -> None:
         """`files` has the text and the record of failures of each service's file. It outlives the process."""
         self.node = host.core
-        self.clock = lambda: world.now
+        self.clock = lambda: world.now - host.lag_s
         self.listeners = []
         self.add_listener = self.listeners.append
         self.sources = defaultdict(lambda: AddressSource("joined"))  # By seed.
@@ -110,7 +110,7 @@ class Process:
         if self.is_running:
             self._world.run_in_core(self._host, self._announcer.advance)
             if self._announcer.next_deadline() < inf:
-                self._world.at(self._announcer.next_deadline(), self._announce)
+                self._world.at(self._host.world_time(self._announcer.next_deadline()), self._announce)
 
     def render(self) -> None:
         """Update the files as `gossipctl render --service` would, unless they have to wait."""

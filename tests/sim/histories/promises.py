@@ -112,6 +112,12 @@ class Promises:
         self._audiences.append((now + SPREAD_S, sender, must_stay, audience))
         return audience
 
+    def is_established(self) -> bool:
+        """Return True if at least two machines run, and all are in touch."""
+        running, now = self._model.running(), self._world.now
+        links = [self._links.get((one, other), inf) for one in running for other in running if one is not other]
+        return bool(links) and now >= max(links) + SPREAD_S
+
     # The moments of the checks
 
     def check_continuously(self) -> None:
@@ -127,6 +133,7 @@ class Promises:
                 self._check_alive(observer, machine)
             for machine in self._model.departed():
                 self._check_departed(observer, machine)
+            self._check_strangers(observer)
         for machine in self._model.departed():
             self._check_agreement(machine)
         for message in self._model.messages.values():
@@ -165,9 +172,21 @@ class Promises:
                 self._expect("1 stops", kind == machine.stop, f"{observer.name} has {kind!r} for {machine.name}")
                 self._check_time_of_leave(observer, machine)
 
+    def _check_strangers(self, observer: Machine) -> None:
+        """Check that a member lists neither the former peers of a moved machine, nor a retired one as failed."""
+        host, model = self._world.hosts[observer.name], self._model
+        foreign = [name for one in model.machines.values() if one is not observer for name in one.former_peers]
+        listed = [name for name in foreign if status_at(host, name)]
+        self._expect("1 no strangers", not listed, f"{observer.name} lists {listed} of another cluster")
+        for machine in model.departed():
+            if machine.has_retired and observer in machine.witnesses and not model.unmet.get(machine.name):
+                text = f"{observer.name} saw {machine.name} retire, and lists it as failed"
+                self._expect("1 no strangers", status_at(host, machine.name) != "failed", text)
+
     def _check_time_of_leave(self, observer: Machine, machine: Machine) -> None:
         """Check that a leave does not seem more recent to a member that has learned of it late."""
-        late_s = self._processes[observer.name].node.member(machine.name).since - machine.ended_at
+        since = self._processes[observer.name].node.member(machine.name).since
+        late_s = self._world.hosts[observer.name].world_time(since) - machine.ended_at
         paused_s = sum(length for _, length in self._model.delays)
         text = f"{observer.name} dates the leave of {machine.name} {late_s:.0f} s late"
         self._expect("1 times", late_s < DETECTION_S + paused_s + self._clock_error_s(), text)
@@ -220,7 +239,7 @@ class Promises:
         return allowed
 
     def check_member_event(self, observer: Machine, names: list[str]) -> None:
-        strangers = [name for name in names if name not in observer.seen_alive and name != observer.name]
+        strangers = sorted({*names} - {*observer.seen_alive, *observer.former_peers, observer.name})
         self._expect("1 no old news", not strangers, f"{observer.name} has an event for {strangers}")
 
     # 2. Events
@@ -240,6 +259,8 @@ class Promises:
         self._expect("2 runs once", machine not in message.runs, f"{message.name} runs twice on {machine.name}")
         if message.sent_at < machine.created_at <= self._spread_until(message) + machine.created_lag_s:
             self._excuse("2 not before creation", "it was still on its way")
+        elif machine.former_peers:
+            self._excuse("2 not before creation", "it has the state of another cluster, and is not new")
         else:
             text = f"{message.name} runs on {machine.name}, which is {machine.created_at - message.sent_at:.1f} s newer"
             self._expect("2 not before creation", machine.created_at <= message.sent_at, text)
@@ -355,6 +376,9 @@ class Promises:
     def _check_status(self, observer: Machine) -> None:
         model, host = self._model, self._world.hosts[observer.name]
         running = model.running()
+        if observer.former_peers:
+            self._excuse("4 status", "it reports the members of its former cluster")
+            return
         # Where promise 1 allows several statuses, the one that the observer lists counts.
         listed = {one: status_at(host, one.name) for one in model.departed() if status_at(host, one.name)}
         reasons = [f"{one.name} has failed" for one, status in listed.items() if status == "failed"]

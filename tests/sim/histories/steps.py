@@ -86,8 +86,30 @@ def draw_history(seed: int) -> list[str]:
     if seed % 5 == 0:
         steps += ["calm", rng.choice(("week", "week restarting"))]
     steps = [step.replace("stop", rng.choice(STOPS)) for step in steps if step != "wait 0"]
+    steps = [*_with_returns(steps, seed)]
     modes = ["delay_tags"] if rng.random() < 0.5 else []
     return [*modes, f"seeds {rng.choice(('all', 'few', 'temporary'))}", *_with_instances(steps, seed)]
+
+
+def _with_returns(steps: list[str], seed: int) -> Iterator[str]:
+    """In a quarter of the histories, suspend machines, often while another one retires, or move one in."""
+    rng = Random(f"{seed}/returns")
+    share = rng.choice((0, 0, 0, 0.5))
+    names = steps[0].split()[1:]
+    suspended = set()
+    for step in steps:
+        kind, *words = step.split()
+        if kind in ("kill", "cut", "poweroff") and len(words) == 1 and rng.random() < share:
+            suspended.add(words[0])
+            yield f"suspend {words[0]}"
+            if rng.random() < 0.5:
+                yield from ("wait 15", f"leave {rng.choice(names)}", f"skip {rng.choice(SKIPS_H)}", "wait 20")
+        elif kind == "start" and words[0] in suspended:
+            yield f"restore {words[0]}"
+        else:
+            yield step
+        if kind == "wait" and rng.random() < share / 10:
+            yield from ("move_in z", "wait 5")
 
 
 def _with_instances(steps: list[str], seed: int) -> Iterator[str]:

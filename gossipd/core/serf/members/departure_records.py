@@ -44,7 +44,7 @@ class DepartureRecords(Component):
         self._stale.review_absence(now)
         entries: list[Departure] = []
         for stage in Stage.LEFT, Stage.MISSING, Stage.FAILED:
-            group = [one for one in self._departures.at(stage).values() if one.name not in self._stale.withheld]
+            group = [*filter(self._stale.may_send, self._departures.at(stage).values())]
             entries += group if join or len(group) <= SAMPLE_MAX else self._rng.sample(group, SAMPLE_MAX)
         return [self._record_of(entry, now) for entry in entries[-DEPARTURES_MAX:]]
 
@@ -61,8 +61,7 @@ class DepartureRecords(Component):
             age_ms=max(0, int(1000 * (now - entry.since))),
             why=CAUSE_TEXT.get(cause, "") if cause else "",
             ltime=known.ltime,
-            # A missing member may have left beyond a partition, and have been reaped there.
-            is_stale=entry.name in self._stale.names or entry.stage is Stage.MISSING or not known.incarnation,
+            is_stale=self._stale.is_stale(entry) or not known.incarnation,
         )
 
     def news(self, state: PushPullState, now: float) -> list[tuple[Departure, Cause]]:

@@ -1,14 +1,20 @@
-"""Keeps a node that has been away from spreading departed members that the cluster has dropped in the meantime.
+"""Keeps a node that has been away from spreading departed members that its cluster has dropped, or has never had.
 
-Ages and prunes prevent that for a few days. A node that has been off or suspended for longer, however, takes all
-members that it misses for recent failures, and the ages that it has may be too low.
+Ages and prunes prevent that for a few days. A node that has been off or suspended for longer, or was moved here from
+another cluster, takes all members that it misses for recent failures.
 
-The record of a member that the sender knows only from before an absence is therefore flagged as *stale*. Each node
-also keeps one Lamport time, the *horizon*, which lies above the status times of all members that it has dropped.
+The rule is that **a node that returns *withholds* each former member that its peer does not know, although the peer
+would know it if it were a member.** It still lists such a member, but neither passes it on nor sends alerts about it.
 
-* A receiver ignores a stale record below its horizon.
-* A sender withholds a departure that it has not seen, if a peer lacks the member and has a horizon above it.
-* A node adopts a peer's horizon once it knows all members that the peer knows.
+* A node has been away if it has restarted, if it has had no push/pull for a long time, or if a peer's list shows so.
+  The last is all that a virtual machine whose clocks have stood still can go by.
+* Each node keeps one Lamport time, the *horizon*, which lies above the status times of all members that it has
+  dropped. A peer accounts for the members below its horizon, unless this node has seen them depart.
+* A cluster accounts for all members if it ran before this node started, and has none of its former members.
+
+A node sends its list before it sees that of the peer. It therefore sends no records before its first push/pull, and
+flags a record as *stale* if the member departed after its last push/pull, or is known only from before an absence. A
+receiver ignores a stale record below its horizon. It adopts a peer's horizon once it knows all members of the peer.
 """
 
 from __future__ import annotations
@@ -16,10 +22,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf
 
-from gossipd.core.serf.members.departures import UNREPORTED
+from gossipd.core.effects import INFO, Effect, Notice
+from gossipd.core.serf.members.departures import UNREPORTED, Departure, Stage
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.messages import PushPullState
 from gossipd.core.serf.shared import Component, SharedState
+from gossipd.model.health.troubles import first_few
 
 ABSENCE_S = 3600.0
 """This long without a push/pull counts as an absence, as every restart does. Shorter reap timeouts lower it."""
@@ -33,39 +41,86 @@ class StaleDepartures(Component):
         self._roster = roster
         self._departures = roster.departures
         self._suspended_s = suspended_s
+        self._running_since = inf  # The earliest start of any process with which this one has had contact.
         self._merged_at = inf  # The time of the last push/pull, and the result of `suspended_s` then.
         self._last_suspended_s = -inf
-        self.names: set[str] = set()  # No peer has listed these as alive since the absence.
-        self.withheld: set[str] = set()
-        self._unseen: set[str] = set()  # Those of `names` whose departure this node had not seen by then.
+        self._last_ltime = 0  # The member clock then.
+        self._last_known = {*shared.restored.alive, *shared.restored.failed, *shared.restored.left}
+        self._names: set[str] = set()  # No peer has listed these as alive since the absence.
+        self._unseen: set[str] = set()  # Those of `_names` whose departure this node had not seen by then.
+
+    def start(self, now: float) -> None:
+        self._running_since = now
+
+    def uptime_ms(self, now: float) -> int:
+        """Return for how long the cluster has been running without a break, as far as this node knows."""
+        return int(1000 * max(0.0, now - self._running_since))
 
     def horizon(self) -> int:
         """Return the horizon to send. It is 0 while members of the snapshot are still missing from the list."""
         return 0 if any(map(self._departures.at, UNREPORTED)) else self._snapshot.horizon
 
+    def may_send(self, entry: Departure) -> bool:
+        return self._merged_at < inf and entry.name not in self._snapshot.withheld
+
+    def is_stale(self, entry: Departure) -> bool:
+        # A missing member may have left beyond a partition, and have been reaped there.
+        return entry.name in self._names or entry.since > self._merged_at or entry.stage is Stage.MISSING
+
     def review_absence(self, now: float) -> None:
-        """Count all members as stale if this node has been away. Call this before each use of `names`."""
+        """Note an absence that the clocks show. Call this before `is_stale` and `on_peer_list`."""
         limit_s = min(ABSENCE_S, self._config.tombstone_timeout_s, self._config.reconnect_timeout_s)
         if max(now - self._merged_at, self._suspended_s() - self._last_suspended_s) > limit_s:
-            known = {entry.name: entry for entry in self._departures} | self._table
-            self.names = set(known)
-            seen = {one.name for one in self._departures if known[one.name].incarnation and one.since < self._merged_at}
-            self._unseen |= self.names - seen
+            self._note_absence()
 
-    def on_peer_list(self, state: PushPullState, now: float) -> None:
+    def _note_absence(self) -> None:
+        known = {entry.name: entry for entry in self._departures} | self._table
+        self._names = set(known)
+        seen = {one.name for one in self._departures if known[one.name].incarnation and one.since < self._merged_at}
+        self._unseen |= self._names - seen
+
+    def on_peer_list(self, state: PushPullState, now: float, out: list[Effect]) -> None:
         """Compare this node's members with those of a peer, whose records have been added."""
+        recorded = {record.name for record in state.departures}
+        listed = {*state.status_ltimes, *recorded} - {self._local_name}
+        alive = state.status_ltimes.keys() - {*state.left, *(state.failed or ())}
+        is_first = self._merged_at == inf
+        is_familiar = not listed.isdisjoint(self._last_known)
+        if is_familiar and (self._local_name not in alive or state.horizon > self._last_ltime):
+            self._note_absence()
+        self._names = {name for name in self._names if name in self._table or name in self._departures}
+        self._names -= {name for name in alive & self._names if self._roster.is_active(name)}
+        self._unseen &= self._names
+        unknown = self._names - listed - {self._local_name}
+        if not (is_first and not is_familiar and self._was_running(state, alive, now)):
+            unknown = {name for name in unknown & self._unseen if self._status_ltime(name) < state.horizon}
+        self._withhold(unknown | ((self._names & self._snapshot.withheld) - recorded), out)
+        if is_first and any(entry.name not in listed and entry.name not in unknown for entry in self._departures):
+            self._memberlist.gossiper.catch_up(now)
+        self._remember(state, listed, now)
+
+    def _was_running(self, state: PushPullState, alive: set[str], now: float) -> bool:
+        """Return True if a peer belongs to a cluster that ran before this process. A lone new node does not."""
+        is_older = state.uptime_ms is None or state.uptime_ms > self.uptime_ms(now)
+        return is_older and bool(state.horizon or len(alive - {self._local_name}) > 1)
+
+    def _status_ltime(self, name: str) -> int:
+        known = self._table.get(name) or self._departures.get(name)
+        return known.ltime if known else 0
+
+    def _withhold(self, names: set[str], out: list[Effect]) -> None:
+        if new := sorted(names - self._snapshot.withheld):
+            text = "the cluster does not know these former members: sending no news or alerts about them"
+            out.append(Notice(INFO, f"{text} names={first_few(new)!r}"))
+        self._snapshot.record_withheld(names)
+
+    def _remember(self, state: PushPullState, listed: set[str], now: float) -> None:
+        """Keep what the next comparison needs, and adopt the peer's uptime and horizon."""
         self._merged_at = now
         self._last_suspended_s = self._suspended_s()
-        listed = {*state.status_ltimes, *(record.name for record in state.departures)}
-        departed = {*state.left, *(state.failed or ())}
-        for name in sorted(self.names):
-            known = self._table.get(name) or self._departures.get(name)
-            if not known or (self._roster.is_active(name) and name in state.status_ltimes and name not in departed):
-                self.names.remove(name)
-            elif name in self._unseen and name not in listed and known.ltime < state.horizon:
-                self.withheld.add(name)
-        self._unseen &= self.names
-        self.withheld &= self.names
+        self._last_ltime = self._clocks.member.time
+        self._last_known = listed.union(self._table)
+        self._running_since = min(self._running_since, now - (state.uptime_ms or 0) / 1000)
         is_higher = self._snapshot.horizon < state.horizon <= self._clocks.member.time
         if is_higher and all(name in self._table or name in self._departures for name in listed):
             self._snapshot.raise_horizon(state.horizon)
