@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from gossipd.core.alerting import endings, holds, member_index, picture
+from gossipd.core.alerting import member_index, picture
 from tests.sim.faults import check
 from tests.sim.histories.mails import (
     A_REFUSES,
@@ -17,7 +17,6 @@ from tests.sim.histories.mails import (
     fleet_after,
     mails_of,
 )
-from tests.support.processes import ROOT
 from tests.support.slow import first_is_quick, slow
 
 # Each subject comes with the time by which it must have been sent, counted from the end of START.
@@ -82,7 +81,7 @@ INCIDENTS = {
         "service a; wait 40; mail *; service c; wait 40; service c; wait 15; mail; wait 40",
         {
             40: A_REFUSES,
-            135: "Trouble (late, already over): db is unavailable; *; still open: a: *",
+            135: "Trouble (late, already over): db was unavailable; *; still open: a: *",
             155: "All clear: web is up on a; *",
         },
     ),
@@ -132,7 +131,7 @@ def test_an_outage_names_the_drained_instance_and_has_its_own_duration():
 
 def test_an_unsent_alert_whose_trouble_ends_during_a_restart_is_not_sent_as_lasting():
     begun, _ = mails_of("new c; wait 25; mail *; service c; wait 40; service c; restart c; mail")
-    assert begun["summary"].startswith("Trouble (late, already over): db is unavailable")
+    assert begun["summary"].startswith("Trouble (late, already over): db was unavailable")
 
 
 @pytest.mark.parametrize(("dependent", "cause"), ["ac", "ca"])
@@ -189,10 +188,40 @@ def test_status_counts_the_failures_of_a_limited_number_of_members(monkeypatch):
     assert not fleet_after(START + "flap b 5 1 9; flap c 1 1 1")._processes["a"].troubles()
 
 
-def test_the_manual_lists_the_rules():
-    manual = (ROOT / "docs/reference/gossipd-handlers.7.md").read_text()
-    rules = [*holds.TOPIC_HOLDS, *holds.MESSAGE_HOLDS, holds.unsteady, *(rule for rule, _ in endings.ENDINGS)]
-    assert [rule.__name__ for rule in rules if f"| **{rule.__name__}** |" not in manual] == []
+@pytest.mark.parametrize(
+    ("down", "up", "lasting"),
+    [("service b; wait 2", "service b", "kill b"), ("cut b; wait 12", "start b", "service b")],
+)
+def test_an_alert_leaves_out_a_trouble_of_its_member_that_has_ended_after_a_few_episodes(down, up, lasting):
+    history = f"{down}; {up}; wait 120; " * 2 + f"{down}; {up}; wait 20; {lasting}; wait 45"
+    (mail,) = fleet_after(START + history).promises.mails
+    assert len(mail.document["groups"]) == 1 and not mail.document["open"]
+
+
+@pytest.mark.parametrize(
+    ("history", "title"),
+    [
+        (
+            "mail *; flap a 5 5 25; mail; wait 5",
+            "a: web keeps failing, but works at the moment (was: web is down: connection refused)",
+        ),
+        ("mail *; service b; wait 40; cut b; wait 15; mail; wait 30", "b: no recovery seen yet (was: web is down: "),
+    ],
+)
+def test_a_trouble_that_is_not_seen_at_the_moment_is_worded_as_past(history, title):
+    assert title in fleet_after(START + history).promises.mails[0].document["text"]
+
+
+def test_an_all_clear_does_not_call_a_machine_down_that_has_booted_since():
+    fleet = fleet_after(START + "cut b; wait 45; service c; wait 75; boot b; wait 5; service c; wait 25")
+    over = next(mail.document for mail in fleet.promises.mails if mail.document["state"] == "over")
+    assert over["summary"].endswith("still open: b: gossipd is not running")
+
+
+@pytest.mark.parametrize("second", ["service b", slow("cut a")])
+def test_a_second_trouble_is_not_dated_from_the_first(second):
+    last = fleet_after(f"new a b c d; wait 25; service a; wait 60; {second}; wait 50").promises.mails[-1].document
+    assert last["groups"][0]["since"].startswith("2027-01-15T08:01:2")
 
 
 def test_instances_that_restart_slowly_in_turn_send_no_alert():

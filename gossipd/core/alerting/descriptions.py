@@ -30,6 +30,7 @@ class Described(NamedTuple):
     group: Reported
     details: list[str]
     topics: Sequence[Topic] = ()
+    advice: Sequence[str] = ()  # Those of the `details` that state nothing about the present.
 
 
 class ListedMember(NamedTuple):
@@ -79,7 +80,7 @@ def describe(survey: Survey, sightings: Sequence[Sighting]) -> list[Described]:
 
 
 def facts_of(survey: Survey, sightings: Sequence[Sighting]) -> Iterator[Fact]:
-    for group, _, topics in describe(survey, sightings):
+    for group, _, topics, _ in describe(survey, sightings):
         short = group.shortened()
         yield from (Fact(topic, short, survey.node.name) for topic in topics)
         if survey.lost and group.cause == TroubleCause.SERVICE:
@@ -89,7 +90,7 @@ def facts_of(survey: Survey, sightings: Sequence[Sighting]) -> Iterator[Fact]:
 def _possible_outages(survey: Survey, own: Reported) -> Iterator[Fact]:
     """Yield a guess if the failed instance of a lone node leaves only those on the members that it has lost."""
     losses = survey.sightings.of(Topic(name, LOST) for name in survey.lost[:LOST_MAX])
-    for group, _, _ in describe(survey, [seen for seen in losses if seen.is_shown]):
+    for group, *_ in describe(survey, [seen for seen in losses if seen.is_shown]):
         guess = group._replace(since=own.since).shortened()
         for service in filter(group.services.__contains__, own.services):
             yield Fact(Topic("", OUTAGE, service), guess, survey.node.name)
@@ -140,7 +141,8 @@ def _identity(trouble: Trouble) -> object:
 def _narrowed(survey: Survey, part: _Part) -> Trouble:
     trouble, names, sightings = part.trouble, part.names, part.sightings.values()
     if len(names) != len(trouble.members):
-        trouble = replace(trouble, members=tuple(sorted(names)))
+        # The trouble may have begun with one of the other members.
+        trouble = replace(trouble, members=tuple(sorted(names)), since=survey.now)
         if trouble.cause is TroubleCause.SPLIT and len(names) == 1 and (member := survey.view.member(min(names))):
             trouble = explain(member, Cause.NO_RESPONSE, member.since)
         elif trouble.advice_member and trouble.advice_member not in names:
@@ -149,7 +151,7 @@ def _narrowed(survey: Survey, part: _Part) -> Trouble:
         trouble = _lost_contact(survey, trouble)
     suffix = RECURS if any(seen.episodes.is_recurring for seen in sightings) else ""
     plural = trouble.plural_reason or trouble.reason
-    since = min(trouble.since, *(seen.since for seen in sightings))
+    since = min(trouble.since, *(seen.began for seen in sightings))
     return replace(trouble, since=since, reason=trouble.reason + suffix, plural_reason=plural + suffix)
 
 
@@ -171,14 +173,15 @@ def _described(survey: Survey, group: TroubleGroup[Trouble], topics: list[Topic]
     reason = with_observer(group.reason, first_few(group.members) if is_members_text else own)
     services = sorted({name for trouble in (*group.troubles, *group.outages) for name in trouble.services})
     lines = [with_observer(line, own) for line in group.own_reasons()]
-    lines += [group.describe_outages(), *(_advice_line(advice, own) for advice in group.advice)]
+    advice = [_advice_line(one, own) for one in group.advice]
+    lines += [group.describe_outages(), *advice]
     reported = Reported(group.cause, (*group.members,), (*services,), int(survey.wall_time_of(group.since)), reason)
     has_ended = all(topic.aspect != OUTAGE for topic in topics) and all(map(survey.serving, services))
     if group.cause == OUTAGE and has_ended:  # An instance between two failures has the words of the last one.
         reported = reported.without_outage()
     if group.cause == TroubleCause.ISOLATED:  # These services may be unavailable.
         topics = topics + [Topic("", OUTAGE, name) for name in services[:LOST_MAX]]
-    return Described(reported, [*filter(None, lines)], topics)
+    return Described(reported, [*filter(None, lines)], topics, advice)
 
 
 def _advice_line(advice: Advice, own: str) -> str:

@@ -116,8 +116,17 @@ def held_members(survey: Survey, kind: Affected) -> set[str]:
     return set[str]().union(*(rule(survey, kind) for rule in TOPIC_HOLDS))
 
 
-def is_held(survey: Survey, message: Message) -> bool:
-    return any(rule(survey, message) for rule in MESSAGE_HOLDS)
+def hold_of_topic(survey: Survey, seen: Sighting) -> str:
+    """Return the name of the rule that has made a topic `is_held`, or "" if it no longer applies."""
+    if seen.topic.is_outage:
+        return silenced.__name__
+    kind = Affected(seen.topic.aspect, seen.topic.service, dict(seen.shown.troubles))
+    return next((rule.__name__ for rule in TOPIC_HOLDS if not kind.troubles.keys().isdisjoint(rule(survey, kind))), "")
+
+
+def hold_of_message(survey: Survey, message: Message) -> str:
+    """Return the name of the first rule that delays a message, or ""."""
+    return next((rule.__name__ for rule in MESSAGE_HOLDS if rule(survey, message)), "")
 
 
 def is_outage_silenced(survey: Survey, outage: Affected) -> bool:

@@ -16,7 +16,7 @@ from gossipd.core.commands import ForgetMany, SendEvent, SetTags, StartQuery
 from gossipd.core.events import MemberEvent, UserEvent
 from gossipd.errors import CommandError
 from tests.sim.histories.handler import Handler
-from tests.sim.histories.model import REBOOT_TIMEOUT_S, SERVICES, Forgetting, Machine, Message, Model
+from tests.sim.histories.model import EPOCH, REBOOT_TIMEOUT_S, SERVICES, Forgetting, Machine, Message, Model
 from tests.sim.histories.process import Process
 from tests.sim.histories.promises import CALM_S, LISTED_S, SAVE_S, SPREAD_S, Promises, service_tag
 from tests.sim.host import BOOTED_AT, WALL_OFFSET
@@ -25,7 +25,6 @@ from tests.sim.world import PORT, RUNNING, World
 RESTART_S = 0.4
 SLOW_SCRIPT_S = 20.0
 BOOT_S = 0.002  # The time from a boot to the daemon's start. It exceeds the precision of the snapshot.
-EPOCH = 1_800_000_000
 CLOCK_ERROR_MAX_S = 1_000_000
 LOOKUP_S = 30.0  # The interval at which the daemon resolves its seeds.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from math import inf
 
+EPOCH = 1_800_000_000
 SERVICES = ("web", "db")
 REBOOT_TIMEOUT_S = 45.0
 
