@@ -6,10 +6,9 @@ Each change costs a broadcast, and an event on every member, so the state change
   connection counts immediately too, and any other failure if a second check, CONFIRM_S later, fails as well.
 * The service is held down until `rise` checks in a row have passed. If it has failed within CALM_S of its previous
   return, it must also keep passing for HOLD_MIN_S, and twice as long after each further such failure, up to HOLD_MAX_S.
-* While the service stays down, it keeps its reason until no check has given that for REASON_INTERVAL_S. One cause can
-  have several reasons: connections to a host that is off time out and fail in turn. A reason that has been replaced
-  therefore returns only after REASON_RETURN_S and REASON_RETURN_CHECKS without the current one. A reason that states
-  what is so at present, such as "its check passes", is not kept for that long, because it would be false.
+* While the service stays down, it keeps its reason until no check has given that for REASON_INTERVAL_S. Connections to
+  a host that is off time out and fail in turn, so one of these two reasons replaces the other only after UNREACHABLE_S
+  and UNREACHABLE_CHECKS.
 
 A service that flaps therefore causes about six changes a minute at worst.
 """
@@ -18,17 +17,17 @@ from __future__ import annotations
 
 from math import inf
 
-from gossipd.model.services.tags import FLAPPING, REFUSED, RISING, STARTING, STOPPED
+from gossipd.model.services.tags import FLAPPING, NETWORK, REFUSED, RISING, STARTING, STOPPED, TIMEOUT
 
 CONFIRM_S = 0.1
 CALM_S = 120.0
 HOLD_MIN_S = 2.0
 HOLD_MAX_S = 30.0
 REASON_INTERVAL_S = 10.0
-REASON_RETURN_S = 60.0
-REASON_RETURN_CHECKS = 5  # With a long interval, every single check outlasts REASON_RETURN_S.
+UNREACHABLE_S = 60.0
+UNREACHABLE_CHECKS = 5  # With a long interval, every single check outlasts UNREACHABLE_S.
 
-_PRESENT_REASONS = (STOPPED, RISING, FLAPPING)  # The others say how a check has failed.
+_UNREACHABLE = frozenset([TIMEOUT, NETWORK])
 
 
 class ServiceHealth:
@@ -42,7 +41,6 @@ class ServiceHealth:
         self._changed_at = -inf
         self._confirmed_at = -inf  # A check last gave `reason` at this time,
         self._other_results = 0  # and this many have given other reasons since.
-        self._replaced: set[str] = set()  # The earlier reasons since the service was last up.
         self._passing_since = inf
         self._hold_s = 0.0
         self._has_failed_before = False
@@ -98,14 +96,13 @@ class ServiceHealth:
             self._change(reason, now)
 
     def _gives_way_to(self, reason: str, now: float) -> bool:
-        if reason in self._replaced and self.reason not in _PRESENT_REASONS:
-            return now >= self._confirmed_at + REASON_RETURN_S and self._other_results >= REASON_RETURN_CHECKS
+        if {reason, self.reason} == _UNREACHABLE:
+            return now >= self._confirmed_at + UNREACHABLE_S and self._other_results >= UNREACHABLE_CHECKS
         return now >= self._confirmed_at + REASON_INTERVAL_S
 
     def _change(self, reason: str, now: float) -> None:
         self._confirmed_at = now
         self._other_results = 0
         if reason != self.reason:
-            self._replaced = self._replaced | {self.reason} if reason else set()
             self.reason = reason
             self._changed_at = now

@@ -84,5 +84,4 @@ def test_among_members_on_one_host_the_sender_is_dialled_back_at_most_every_ten_
 def test_each_clock_goes_out_in_its_own_field():
     bench = SerfBench()
     merge(bench, PushPullState(5, {}, [], 7, 9), dialled_by=("127.0.47.2", 50000))
-    state = PushPullState(5, {"me": 0}, [], 7, 9, failed=[], uptime_ms=0)
-    assert bench.serf.local_state(False, 0.0) == encode_push_pull(state)
+    assert bench.serf.local_state(False, 0.0) == encode_push_pull(PushPullState(5, {"me": 0}, [], 7, 9, failed=[]))

@@ -203,9 +203,8 @@ def test_results_that_alternate_keep_the_first_reason(other):
 
 
 @pytest.mark.parametrize(("interval_s", "run"), [(1, 59), (10, 5), (300, 1), (300, 4)])
-def test_results_that_alternate_slowly_change_the_reason_once(interval_s, run):
-    changes = changes_of((["timeout"] * run + ["network"] * run) * 20, interval_s)
-    assert [reason for _, reason in changes] == ["timeout", "network"]
+def test_a_host_that_is_off_keeps_its_reason_even_if_the_results_alternate_slowly(interval_s, run):
+    assert changes_of((["timeout"] * run + ["network"] * run) * 20, interval_s) == [(0, "timeout")]
 
 
 def test_a_lasting_new_reason_shows_ten_seconds_after_the_last_check_with_the_old_one():
@@ -213,21 +212,10 @@ def test_a_lasting_new_reason_shows_ten_seconds_after_the_last_check_with_the_ol
 
 
 @pytest.mark.parametrize(("interval_s", "after_s"), [(1, 60), (100, 500)])
-def test_an_earlier_reason_returns_after_a_minute_and_five_checks(interval_s, after_s):
-    changes = changes_of(["timeout"] + ["refused"] * 20 + ["timeout"] * 70, interval_s)
-    assert changes[2:] == [(20 * interval_s + after_s, "timeout")]
+def test_a_timeout_replaces_a_network_error_after_a_minute_and_five_checks(interval_s, after_s):
+    assert changes_of(["network"] + ["timeout"] * 70, interval_s) == [(0, "network"), (after_s, "timeout")]
 
 
-def test_a_unit_that_is_active_again_is_not_called_stopped_for_a_minute():
-    changes = changes_of(["refused"] + (["stopped"] * 20 + ["refused"] * 20) * 5)
-    assert changes == [(0, "refused"), (10, "stopped"), (30, "refused")]
-
-
-def test_a_check_that_fails_again_is_not_said_to_pass():
-    changes = changes_of(["refused"] + ["", "", "refused"] * 20, interval_s=10)
-    assert changes == [(0, "refused"), (10, "rising"), (30, "refused")]
-
-
-def test_a_return_is_not_delayed_and_the_next_failure_knows_no_earlier_reasons():
-    changes = changes_of(["timeout"] + ["refused"] * 10 + [""] * 3 + ["refused"] + ["timeout"] * 10)
-    assert changes == [(0, "timeout"), (10, "refused"), (13, ""), (14, "refused"), (24, "timeout")]
+def test_any_other_earlier_reason_returns_after_ten_seconds():
+    changes = changes_of(["refused"] + ["http-503"] * 20 + ["refused"] * 20)
+    assert changes == [(0, "refused"), (10, "http-503"), (30, "refused")]

@@ -607,16 +607,13 @@ def test_an_update_shows_the_new_tags_to_everyone():
 
 def test_our_state_goes_out_without_empty_slots():
     bench = SerfBench()
-    bench.serf.merge_remote_state(encode_push_pull(PushPullState(1, {}, [], 1, 1)), False, bench.now - 1, bench.out)
     bench.member_joins("a")
     bench.member_goes_down("a")
     bench.receive_message(leave(3, "a"))
     a = bench.member("a")
     record = DepartureRecord("a", a.addr, a.port, a.meta, a.incarnation, 2500, "", 3, True)
     assert bench.serf.local_state(True, a.since + 2.5) == encode_push_pull(
-        PushPullState(
-            4, {"me": 0, "a": 2}, ["a"], 1, 1, failed=[], stops={"a": Stop(3)}, departures=[record], uptime_ms=3500
-        )
+        PushPullState(4, {"me": 0, "a": 2}, ["a"], 1, 1, failed=[], stops={"a": Stop(3)}, departures=[record])
     )
 
 
