@@ -74,7 +74,12 @@ def test_neither_does_a_virtual_machine_whose_clocks_have_stood_still(others, co
     assert [kind for _, kind, name in world.hosts["a"].events if name == "e"][-1] == "member-reap"
 
 
-@pytest.mark.parametrize("arrival", ["move_in s", "move_in s; split s; wait 70; heal"])
+def test_nor_a_failure_that_it_saw_and_that_was_forgotten_long_ago():
+    history = "new a b d e; wait 5; cut e; wait 70; suspend b; wait 20; forget a e; skip 100; wait 20; restore b"
+    assert views(play(f"{history}; wait 70"), "e") == {"b": "failed"}
+
+
+@pytest.mark.parametrize("arrival", ["move_in s", "move_in s; split s; wait 70; restart s; wait 70; heal"])
 def test_a_machine_from_another_cluster_keeps_its_former_members_to_itself(arrival):
     world = play(f"new a b; wait 5; {arrival}; wait 20; restart s; wait 15; new d; wait 10")
     assert [views(world, f"s-{state}") for state in ("live", "failed", "left")] == [
@@ -96,6 +101,7 @@ def test_it_sends_no_alert_about_them_either(history):
         "kill c; wait 9; restart a; wait 5; new d e",
         "cut a c; new d; wait 9; start a",
         "cut a c; start a; wait 1; new d e",
+        "cut a c; new d e; wait 9; start a",
     ],
 )
 def test_new_members_learn_of_a_failure_from_a_lone_member_that_has_restarted(history):
@@ -135,11 +141,13 @@ def test_the_only_witness_of_a_leave_corrects_all_others_within_a_minute():
     assert set(views(play(f"{history}; start l; wait 60"), "c").values()) == {"left"}
 
 
-def failures(names, **fields):
+def failures(names, horizon=0, **fields):
     records = [
         DepartureRecord(name, bytes([10, 0, 0, 9]), 7946, b"", 1, 0, "", 1, False)._replace(**fields) for name in names
     ]
-    return encode_push_pull(PushPullState(2, dict.fromkeys(names, 1), [], 1, 1, failed=names, departures=records))
+    return encode_push_pull(
+        PushPullState(2, dict.fromkeys(names, 1), [], 1, 1, failed=names, departures=records, horizon=horizon)
+    )
 
 
 def merged(*states, dialled_by=None, **settings):
@@ -184,10 +192,14 @@ def test_records_become_stale_after_a_long_time_without_a_push_pull(settings, li
     assert [state.departures[0].is_stale for state in states] == [False, True]
 
 
-@pytest.mark.parametrize(("ltime", "is_stale", "is_listed"), [(4, True, False), (5, True, True), (4, False, True)])
-def test_a_receiver_ignores_a_stale_record_below_its_horizon(ltime, is_stale, is_listed):
+@pytest.mark.parametrize(
+    ("ltime", "is_stale", "horizon", "is_listed"),
+    [(4, True, 5, False), (5, True, 5, True), (4, False, 5, True), (4, False, 4, False), (5, False, 4, True)],
+)
+def test_a_receiver_ignores_a_record_below_its_horizon_if_it_may_be_stale(ltime, is_stale, horizon, is_listed):
     serf = merged(
-        encode_push_pull(PushPullState(9, {}, [], 1, 1, horizon=5)), failures(["a"], ltime=ltime, is_stale=is_stale)
+        encode_push_pull(PushPullState(9, {}, [], 1, 1, horizon=5)),
+        failures(["a"], horizon, ltime=ltime, is_stale=is_stale),
     )
     assert ("a" in serf.departures.failed) == is_listed
 

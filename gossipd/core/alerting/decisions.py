@@ -21,11 +21,12 @@ RULES = {
     "restarted": (_HELD, "gossipd has just started, and cannot tell yet whether the trouble lasts"),
     "returning": (_HELD, "the lost members have just reappeared, and may have reported the split"),
     "recent": (_HELD, "the last message was sent only moments ago"),
-    "unsettled": (_HELD, "the trouble has just returned, or its member has another one"),
-    "recovering": (_HELD, "more of the incident may recover"),
+    "unsettled": (_HELD, "the recovery waits, because the trouble has just returned or its member has another"),
+    "recovering": (_HELD, "the recovery waits, because more of the incident may recover"),
     "unsteady": (_HELD, "it keeps failing, so its all-clear waits"),
     "duplicate": (_WITHDRAWN, "another alert has the same trouble"),
     "split": (_WITHDRAWN, "it was seen during a split that needs no further alert"),
+    "unknown": (_WITHDRAWN, "the cluster does not know this former member"),
     "taken": (_LEFT, "that member has recorded the trouble first"),
     "busy": (_LEFT, "another member is running the handler"),
     "unreachable": (_LEFT, "no other member with the handler replies"),
@@ -36,8 +37,8 @@ RULES = {
 class Decisions:
     """Collects the decisions of one handler until `flush`, so that one line covers all topics of a rule."""
 
-    def __init__(self, handler: str) -> None:
-        self._handler = handler
+    def __init__(self, once: str) -> None:
+        self._suffix = f" handler={once}" if once else ""
         self._pending: dict[tuple[str, str], dict[Topic, None]] = {}
 
     def note(self, rule: str, topics: Iterable[Topic], member: str = "") -> None:
@@ -56,7 +57,7 @@ class Decisions:
             action, reason = RULES[rule]
             about = first_few([*dict.fromkeys(map(_in_words, topics))])
             to = f" {member=}" if member else ""
-            text = f"{action}{to} {about=} rule={rule} {reason=} handler={self._handler}"
+            text = f"{action}{to} {about=} rule={rule} {reason=}{self._suffix}"
             out.append(Notice(INFO, text))
         self._pending.clear()
 

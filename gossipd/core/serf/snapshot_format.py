@@ -13,6 +13,7 @@ gossipd adds these lines, which Serf skips as comments:
 
     # node: NAME                The node whose history this is. The name is empty if the history is another node's.
     # key: FINGERPRINT          The key with which the node encrypts.
+    # rekeyed                   The node has started with another key, and has had no push/pull since.
     # failed: NAME HOST:PORT    A member failed or stopped for a while. It is retried after a restart, so that a cluster
                                 whose nodes stopped one after another comes together again.
     # left: NAME HOST:PORT      A member left for good. It is listed until it is reaped, but is not retried.
@@ -86,6 +87,7 @@ _TAGS = b"# tags: "
 _STOPPED = b"# stopped: "
 _CLUSTER = b"# cluster: "
 _INVITED = b"# invited"
+_REKEYED = b"# rekeyed"
 _STATUS = b"# status: "
 _STOP = b"# stop: "
 _PRUNED = b"# pruned: "
@@ -216,6 +218,8 @@ class SnapshotParser:
             self._apply_cluster(to_text(line.removeprefix(_CLUSTER)))
         elif line.startswith(_SILENCE):
             self._parse_silence(line)
+        elif line == _REKEYED:
+            restored.is_rekeyed = True
         elif line == _INVITED:
             restored.invited = True
         elif line == _LEAVE:
@@ -356,6 +360,8 @@ def serialize(state: RestoredState, wall_offset_s: float, *, has_left: bool) -> 
     lines = []
     if state.node is not None:
         lines.append(_NODE + to_bytes(state.node))
+    if state.is_rekeyed:
+        lines.append(_REKEYED)
     if state.key_fingerprint:
         lines.append(_KEY + to_bytes(state.key_fingerprint))
     if state.cluster:

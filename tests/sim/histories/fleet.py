@@ -123,6 +123,7 @@ class Fleet:
                 continue
             self._model.delays.append((machine.ended_at, self._world.now - machine.ended_at))
             self._model.faults.append(self._world.now)
+            machine.suspended_s += self._world.now - machine.ended_at
             self._mark_running(machine)
             self._world.restore(name)
             self.clock(name)
@@ -139,6 +140,7 @@ class Fleet:
         fleet._numbers = count(200)
         for step in f"new {name} {' '.join(peers)}; wait 3; kill {peers[1]}; stop {peers[2]}; wait 9".split(";"):
             fleet.apply(step)
+        fleet._processes[name].node.serf.snapshot.record_key("0123")  # The simulated clusters themselves have none.
         fleet._processes[name].save()
         offset_s = other.hosts[name].settings[WALL_OFFSET] + other.now - self._world.now
         self._world.add(name, start=False, wall_offset_s=offset_s)
@@ -195,6 +197,7 @@ class Fleet:
         managed = service_tag(machine) | dict(self._handler_tags)
         world.restart(name, snapshot=world.hosts[name].disk, tags=dict(machine.tags), managed_tags=managed)
         self._processes[name] = Process(world, world.hosts[name], machine, files)
+        self._processes[name].node.serf.snapshot.record_key("")
         self._handlers[name] = Handler(world, machine, self._processes[name], partial(self._on_run, machine))
         world.hosts[name].core.serf.roster.member_listeners.append(partial(self._note_if_alive, machine))
 

@@ -38,6 +38,7 @@ class Machine:
     clock_error_s: float = 0.0  # The sum of all such lags and of all steps of its wall clock.
     is_paused: bool = False
     is_suspended: bool = False  # It counts as failed, but its memory has been saved.
+    suspended_s: float = 0.0  # How long its clocks have stood still in all.
     former_peers: tuple[str, ...] = ()  # The members of the cluster from which it was moved.
     found_at: float = inf  # When its current process first listed another member.
     joined_at: float = inf  # When it was first in touch with another member.
@@ -50,6 +51,9 @@ class Machine:
     def service(self) -> str:
         """The machine c has a service of its own, so that its departure is an outage."""
         return "db" if self.name == "c" else "web"
+
+    def may_seem_newer_than(self, time: float) -> bool:
+        return self.suspended_s > 0 and time <= self.joined_at + self.suspended_s
 
     @property
     def is_up(self) -> bool:

@@ -140,9 +140,12 @@ class Promises:
             self._check_delivery(message)
         if len(running) > 1:
             self._check_instances({(one, other): CALM_S for one in running for other in running})
-            for observer in running:
-                self._check_removals(observer)
         for observer in running:
+            if observer.former_peers:
+                self._excuse("3 removed and 4 status", "it lists the members of its former cluster as failed")
+                continue
+            if len(running) > 1:
+                self._check_removals(observer)
             self._check_status(observer)
 
     # 1. Members
@@ -305,6 +308,8 @@ class Promises:
         for machine in sorted(due, key=lambda one: one.name):
             if machine not in message.runs and message.sent_at <= machine.unrecorded_until:
                 self._excuse("2 delivered", "its disk has failed")
+            elif machine not in message.runs and machine.may_seem_newer_than(message.sent_at):
+                self._excuse("2 delivered", "its clocks have stood still for longer than it had existed")
             elif machine in running or not machine.script_s:
                 self._expect("2 delivered", machine in message.runs, f"{machine.name} has missed {message.name}")
 
@@ -376,9 +381,6 @@ class Promises:
     def _check_status(self, observer: Machine) -> None:
         model, host = self._model, self._world.hosts[observer.name]
         running = model.running()
-        if observer.former_peers:
-            self._excuse("4 status", "it reports the members of its former cluster")
-            return
         # Where promise 1 allows several statuses, the one that the observer lists counts.
         listed = {one: status_at(host, one.name) for one in model.departed() if status_at(host, one.name)}
         reasons = [f"{one.name} has failed" for one, status in listed.items() if status == "failed"]

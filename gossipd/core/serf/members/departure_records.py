@@ -68,7 +68,9 @@ class DepartureRecords(Component):
         """Return the departures in a peer's state that this node should add or replace, oldest first."""
         self._stale.review_absence(now)
         left = set(state.left)
-        records = (one for one in state.departures if not one.is_stale or one.ltime >= self._snapshot.horizon)
+        horizon = self._snapshot.horizon
+        is_behind = state.horizon < horizon  # The peer may have been away without noticing.
+        records = (one for one in state.departures if one.ltime >= horizon or not (one.is_stale or is_behind))
         entries = ((_entry_of(one, state, one.name in left, now), classify(one.why)) for one in records)
         news = [(entry, cause) for entry, cause in entries if self._is_news(entry)]
         due = {entry.name: service_names(entry.meta) for entry, _ in news if self._has_expired(entry, now)}

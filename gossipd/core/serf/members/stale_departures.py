@@ -9,12 +9,13 @@ would know it if it were a member.** It still lists such a member, but neither p
 * A node has been away if it has restarted, if it has had no push/pull for a long time, or if a peer's list shows so.
   The last is all that a virtual machine whose clocks have stood still can go by.
 * Each node keeps one Lamport time, the *horizon*, which lies above the status times of all members that it has
-  dropped. A peer accounts for the members below its horizon, unless this node has seen them depart.
-* A cluster accounts for all members if it ran before this node started, and has none of its former members.
+  dropped. A peer accounts for the members below its horizon.
+* A cluster of strangers accounts for all members, if this node has restarted with another key to reach it.
 
-A node sends its list before it sees that of the peer. It therefore sends no records before its first push/pull, and
-flags a record as *stale* if the member departed after its last push/pull, or is known only from before an absence. A
-receiver ignores a stale record below its horizon. It adopts a peer's horizon once it knows all members of the peer.
+A node sends its list before it sees that of the peer. It therefore sends no records in the first push/pull with
+another key, and flags a record as *stale* if it knows the member only from before an absence. Below its own horizon, a
+receiver ignores stale records, and all records of a peer with a lower horizon. It adopts a peer's horizon once it knows
+all members that the peer knows.
 """
 
 from __future__ import annotations
@@ -41,31 +42,22 @@ class StaleDepartures(Component):
         self._roster = roster
         self._departures = roster.departures
         self._suspended_s = suspended_s
-        self._running_since = inf  # The earliest start of any process with which this one has had contact.
         self._merged_at = inf  # The time of the last push/pull, and the result of `suspended_s` then.
         self._last_suspended_s = -inf
         self._last_ltime = 0  # The member clock then.
         self._last_known = {*shared.restored.alive, *shared.restored.failed, *shared.restored.left}
         self._names: set[str] = set()  # No peer has listed these as alive since the absence.
-        self._unseen: set[str] = set()  # Those of `_names` whose departure this node had not seen by then.
-
-    def start(self, now: float) -> None:
-        self._running_since = now
-
-    def uptime_ms(self, now: float) -> int:
-        """Return for how long the cluster has been running without a break, as far as this node knows."""
-        return int(1000 * max(0.0, now - self._running_since))
 
     def horizon(self) -> int:
         """Return the horizon to send. It is 0 while members of the snapshot are still missing from the list."""
         return 0 if any(map(self._departures.at, UNREPORTED)) else self._snapshot.horizon
 
     def may_send(self, entry: Departure) -> bool:
-        return self._merged_at < inf and entry.name not in self._snapshot.withheld
+        return not self._snapshot.is_rekeyed and entry.name not in self._snapshot.withheld
 
     def is_stale(self, entry: Departure) -> bool:
         # A missing member may have left beyond a partition, and have been reaped there.
-        return entry.name in self._names or entry.since > self._merged_at or entry.stage is Stage.MISSING
+        return entry.name in self._names or entry.stage is Stage.MISSING
 
     def review_absence(self, now: float) -> None:
         """Note an absence that the clocks show. Call this before `is_stale` and `on_peer_list`."""
@@ -74,35 +66,30 @@ class StaleDepartures(Component):
             self._note_absence()
 
     def _note_absence(self) -> None:
-        known = {entry.name: entry for entry in self._departures} | self._table
-        self._names = set(known)
-        seen = {one.name for one in self._departures if known[one.name].incarnation and one.since < self._merged_at}
-        self._unseen |= self._names - seen
+        self._names = {*self._table, *(entry.name for entry in self._departures)} - {self._local_name}
 
     def on_peer_list(self, state: PushPullState, now: float, out: list[Effect]) -> None:
         """Compare this node's members with those of a peer, whose records have been added."""
         recorded = {record.name for record in state.departures}
         listed = {*state.status_ltimes, *recorded} - {self._local_name}
         alive = state.status_ltimes.keys() - {*state.left, *(state.failed or ())}
-        is_first = self._merged_at == inf
-        is_familiar = not listed.isdisjoint(self._last_known)
-        if is_familiar and (self._local_name not in alive or state.horizon > self._last_ltime):
+        has_missed_something = self._local_name not in alive or state.horizon > self._last_ltime
+        if has_missed_something and not listed.isdisjoint(self._last_known):
             self._note_absence()
         self._names = {name for name in self._names if name in self._table or name in self._departures}
         self._names -= {name for name in alive & self._names if self._roster.is_active(name)}
-        self._unseen &= self._names
-        unknown = self._names - listed - {self._local_name}
-        if not (is_first and not is_familiar and self._was_running(state, alive, now)):
-            unknown = {name for name in unknown & self._unseen if self._status_ltime(name) < state.horizon}
+        unknown = self._names - listed
+        if not self._has_moved(alive - {self._local_name}, state.horizon):
+            unknown = {name for name in unknown if self._status_ltime(name) < state.horizon}
         self._withhold(unknown | ((self._names & self._snapshot.withheld) - recorded), out)
-        if is_first and any(entry.name not in listed and entry.name not in unknown for entry in self._departures):
-            self._memberlist.gossiper.catch_up(now)
+        if self._snapshot.is_rekeyed:
+            self._snapshot.clear_rekeyed()
+            self._memberlist.gossiper.catch_up(now)  # The peer has got no records yet.
         self._remember(state, listed, now)
 
-    def _was_running(self, state: PushPullState, alive: set[str], now: float) -> bool:
-        """Return True if a peer belongs to a cluster that ran before this process. A lone new node does not."""
-        is_older = state.uptime_ms is None or state.uptime_ms > self.uptime_ms(now)
-        return is_older and bool(state.horizon or len(alive - {self._local_name}) > 1)
+    def _has_moved(self, peers: set[str], horizon: int) -> bool:
+        """Return True if a new key has led this node to a cluster with strangers. A lone new node is no cluster."""
+        return self._snapshot.is_rekeyed and not peers <= self._last_known and (len(peers) > 1 or horizon > 0)
 
     def _status_ltime(self, name: str) -> int:
         known = self._table.get(name) or self._departures.get(name)
@@ -115,12 +102,11 @@ class StaleDepartures(Component):
         self._snapshot.record_withheld(names)
 
     def _remember(self, state: PushPullState, listed: set[str], now: float) -> None:
-        """Keep what the next comparison needs, and adopt the peer's uptime and horizon."""
+        """Keep what the next comparison needs, and adopt the peer's horizon."""
         self._merged_at = now
         self._last_suspended_s = self._suspended_s()
         self._last_ltime = self._clocks.member.time
         self._last_known = listed.union(self._table)
-        self._running_since = min(self._running_since, now - (state.uptime_ms or 0) / 1000)
         is_higher = self._snapshot.horizon < state.horizon <= self._clocks.member.time
         if is_higher and all(name in self._table or name in self._departures for name in listed):
             self._snapshot.raise_horizon(state.horizon)
