@@ -74,6 +74,14 @@ def test_neither_does_a_virtual_machine_whose_clocks_have_stood_still(others, co
     assert [kind for _, kind, name in world.hosts["a"].events if name == "e"][-1] == "member-reap"
 
 
+def test_a_failure_that_no_member_confirms_causes_a_push_pull_long_before_an_alert():
+    history = "seeds temporary; new a b d e; wait 40; suspend b; wait 20; leave e; skip 100; wait 20; restore b"
+    world = play(history, push_pull_interval_s=10**6)
+    node = world.hosts["b"].core
+    assert world.wait_for(lambda: node.departures.failed, 60) and not node.serf.snapshot.withheld
+    assert world.wait_for(lambda: node.serf.snapshot.withheld == {"e"}, 3)
+
+
 def test_nor_a_failure_that_it_saw_and_that_was_forgotten_long_ago():
     history = "new a b d e; wait 5; cut e; wait 70; suspend b; wait 20; forget a e; skip 100; wait 20; restore b"
     assert views(play(f"{history}; wait 70"), "e") == {"b": "failed"}
