@@ -224,6 +224,11 @@ def test_a_second_trouble_is_not_dated_from_the_first(second):
     assert last["groups"][0]["since"].startswith("2027-01-15T08:01:2")
 
 
+def test_a_member_that_has_not_seen_the_end_gives_an_upper_bound_for_the_duration():
+    _, over = mails_of("new c; wait 25; service c; wait 40; service c; kill c; wait 100; start c")
+    assert fnmatch(over["summary"], "All clear: *; it lasted at most 2m2?s")
+
+
 def test_instances_that_restart_slowly_in_turn_send_no_alert():
     fleet = fleet_after(START + "second c steady")
     announce = fleet._processes["c"].node.serf.local_node.set_service_states

@@ -71,6 +71,8 @@ def statements(document: dict, sent_at: float) -> Iterator[Statement]:
             yield from _beginnings(previous, _unix_time(began), f"{previous} {line.strip()}")
         if ended := re.search(rf"The outage of (\w+) lasted \w+, until {_TIME}", line):
             yield Statement(("outage", ended[1]), _unix_time(ended), line)
+        if bounded := re.search(rf"The outage of (\w+) lasted at most \w+, until {_TIME}", line):
+            yield Statement(("served", bounded[1]), _unix_time(bounded), line)
         previous = line
 
 
