@@ -224,6 +224,12 @@ def test_a_second_trouble_is_not_dated_from_the_first(second):
     assert last["groups"][0]["since"].startswith("2027-01-15T08:01:2")
 
 
+def test_neither_is_one_that_was_reported_together_with_an_older_one():
+    history = "updates; new a b c d; wait 25; cut b; wait 20; cut d; wait 50; start b; wait 100"
+    *_, update = fleet_after(history).promises.mails
+    assert [(one["members"], one["since"][:18]) for one in update.document["groups"]] == [(["d"], "2027-01-15T08:00:3")]
+
+
 def test_a_member_that_has_not_seen_the_end_gives_an_upper_bound_for_the_duration():
     _, over = mails_of("new c; wait 25; service c; wait 40; service c; kill c; wait 100; start c")
     assert fnmatch(over["summary"], "All clear: *; it lasted at most 2m2?s")

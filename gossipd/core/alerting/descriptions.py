@@ -16,6 +16,7 @@ from gossipd.core.diagnosis.rules.troubles import explain
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.causes import Cause
 from gossipd.model.health.advice import Advice, advice_text, advise, command
+from gossipd.model.health.episodes import QUIET_S
 from gossipd.model.health.trouble_groups import TroubleGroup, group_troubles
 from gossipd.model.health.troubles import Trouble, TroubleCause, details_advice, first_few, traits_of
 from gossipd.model.services.tags import instance_id
@@ -82,7 +83,12 @@ def describe(survey: Survey, sightings: Sequence[Sighting]) -> list[Described]:
 def facts_of(survey: Survey, sightings: Sequence[Sighting]) -> Iterator[Fact]:
     for group, _, topics, _ in describe(survey, sightings):
         short = group.shortened()
-        yield from (Fact(topic, short, survey.node.name) for topic in topics)
+        began = {seen.topic: seen.began for seen in survey.sightings.of(topics)}
+        first = min(began.values(), default=survey.now)
+        for topic in topics:
+            # A topic may later be named without the older ones. Those that began together still share a group.
+            later_s = int((began.get(topic, first) - first) // QUIET_S * QUIET_S)
+            yield Fact(topic, short._replace(since=short.since + later_s), survey.node.name)
         if survey.lost and group.cause == TroubleCause.SERVICE:
             yield from _possible_outages(survey, group)
 

@@ -50,6 +50,7 @@ class Statement(NamedTuple):
     condition: tuple[str, str]
     at: float | None  # The Unix time for which it is stated, or None for some time in the past.
     line: str
+    alternative: tuple[str, str] = ("", "")  # This condition would make it true as well.
 
 
 def statements(document: dict, sent_at: float) -> Iterator[Statement]:
@@ -60,8 +61,8 @@ def statements(document: dict, sent_at: float) -> Iterator[Statement]:
         yield from (Statement(one, None, over) for one in _conditions(over))
     previous = ""
     for line in [summary, *document["text"].splitlines()]:
-        present = re.sub(r"\(was: .*?(?:\)|$)", "", line)
-        for past in re.finditer(rf"{_NAMES}:? [^:;]*\(was: (?P<was>.*?)(?:\)|$)", line):
+        present = re.sub(r"\(was: .*?(?:\)|\.\.\.|$)", "", line)
+        for past in re.finditer(rf"{_NAMES}:? [^:;]*\(was: (?P<was>.*?)(?:\)|\.\.\.|$)", line):
             yield from (Statement(one, None, line) for one in _conditions(f"{past['names']}: {past['was']}"))
         for one in _conditions(present):
             yield Statement(one, None if line.endswith("(already over)") else sent_at, line)
@@ -72,7 +73,9 @@ def statements(document: dict, sent_at: float) -> Iterator[Statement]:
         if ended := re.search(rf"The outage of (\w+) lasted \w+, until {_TIME}", line):
             yield Statement(("outage", ended[1]), _unix_time(ended), line)
         if bounded := re.search(rf"The outage of (\w+) lasted at most \w+, until {_TIME}", line):
-            yield Statement(("served", bounded[1]), _unix_time(bounded), line)
+            yield Statement(("served", bounded[1]), _unix_time(bounded), line, ("removed", ""))
+        if span := re.search(rf"The outage of (\w+) lasted (?:(\d+)m)?(?:(\d+)s)?, until {_TIME}", line):
+            yield Statement(("outage", span[1]), _unix_time(span) - 60 * int(span[2] or 0) - int(span[3] or 0), line)
         previous = line
 
 
@@ -92,7 +95,8 @@ def _beginnings(title: str, at: float, line: str) -> Iterator[Statement]:
     """Yield the start of a group's trouble, if it has one member. It may have begun with another cause."""
     if (found := _TITLE.match(title)) and len(found["names"]) == 1 and (kind := _kind_of(found["reason"])):
         coarse = "not serving" if re.search(_INSTANCE, found["reason"]) else {"off": "gone"}.get(kind, kind)
-        yield Statement((coarse, found["names"]), at, line)
+        outage = re.search(r"(web|db)[^;]*; no instance is", found["reason"])
+        yield Statement((coarse, found["names"]), at, line, ("outage", outage[1] if outage else ""))
 
 
 def _unix_time(found: re.Match) -> float:
