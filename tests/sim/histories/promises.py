@@ -142,7 +142,7 @@ class Promises:
             self._check_instances({(one, other): CALM_S for one in running for other in running})
         for observer in running:
             if observer.former_peers:
-                self._excuse("3 removed and 4 status", "it lists the members of its former cluster as failed")
+                self._excuse("4 status", "it lists its former cluster as failed, and may use it as a last resort")
                 continue
             if len(running) > 1:
                 self._check_removals(observer)
