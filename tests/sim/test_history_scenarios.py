@@ -416,3 +416,8 @@ def test_a_failure_is_shrunk_and_can_be_pasted_into_a_test(monkeypatch):
     assert "seed=7" in code and code.count(";") <= 6
     with pytest.raises(Broken, match="2 not before creation"):
         exec(code)
+
+
+def test_an_event_that_was_held_during_a_join_does_not_run_on_a_machine_that_was_created_meanwhile():
+    history = "new a b; new c; wait 1; poweroff a; wait 70; reinstall a; cut b; wait 5; restart a; wait 0.3; event c"
+    assert check_history(f"{history}; wait 3; reinstall b", seed=10457)["2 not before creation"] == 2
