@@ -29,6 +29,10 @@ class Affected:
     troubles: dict[str, Trouble]
     place: str = ""
 
+    @classmethod
+    def of(cls, seen: Sighting) -> Affected:
+        return cls(seen.topic.aspect, seen.topic.service, dict(seen.shown.troubles))
+
 
 def silenced(survey: Survey, kind: Affected) -> Iterable[str]:
     """A silence covers the member or the service."""
@@ -120,7 +124,7 @@ def hold_of_topic(survey: Survey, seen: Sighting) -> str:
     """Return the name of the rule that has made a topic `is_held`, or "" if it no longer applies."""
     if seen.topic.is_outage:
         return silenced.__name__
-    kind = Affected(seen.topic.aspect, seen.topic.service, dict(seen.shown.troubles))
+    kind = Affected.of(seen)
     return next((rule.__name__ for rule in TOPIC_HOLDS if not kind.troubles.keys().isdisjoint(rule(survey, kind))), "")
 
 
