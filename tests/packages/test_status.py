@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 
 import pytest
 
@@ -91,6 +92,18 @@ def test_the_history_shows_when_a_service_went_down_and_came_back(web1):
     for value, text in ("80:down:refused", "shop is down"), ("80", "shop is up"):
         web1.run(f"gossipctl tags set service:shop={value}")
         web1.wait(f"gossipctl events --since yesterday | grep '{text}'", SOON_S)
+
+
+def test_the_journal_says_that_a_silence_has_held_an_alert(web1):
+    section = section_of("monitoring.md", r"Why was there no alert\?")
+    (command,) = re.findall(r"^journalctl .*", section, re.MULTILINE)
+    (line,) = re.findall(r"`(alert held .*?)`", section)
+    assert "added silence" in web1.output("gossipctl silence add --service shop --for 1h --reason test")
+    web1.run("gossipctl tags set service:shop=80:down:refused")
+    try:
+        web1.wait(f"{command} | grep -F {shlex.quote(line)} || {{ {command}; false; }}", SOON_S)
+    finally:
+        web1.run("gossipctl tags set service:shop=80")
 
 
 def test_after_a_reboot_the_failure_is_still_known(web1):
