@@ -188,3 +188,11 @@ def test_a_drained_member_is_overdue_only_for_those_that_know_of_its_reboot(step
     mails = mails_of(f"new a b c; wait 5; drain c; wait 3; {steps}; wait 135", 1701666)
     lost = {name for mail in mails for one in mail["groups"] if one["cause"] != "outage" for name in one["members"]}
     assert lost == ({"b", "c"} if is_told else {"b"})
+
+
+def test_a_survivor_learns_the_state_of_a_service_whose_member_has_reused_an_incarnation():
+    history = (
+        "new a b c d e f g h i j k; service i; mail *; wait 15; service b; wait 45; service f; wait 1; forget i a; "
+        "wait 5; mail; forget d d; wait 12; restart h; wait 8; cut a b c e f g h i j k; wait 45; start g"
+    )
+    assert check_alerts(history, seed=701155)["10 true"]

@@ -14,7 +14,7 @@ from gossipd.core.swim import push_pull
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.push_pull import JOINS_AT_ONCE, MERGE_SLICE, periodic_interval_s
 from gossipd.core.swim.table import ALIVE, DEAD, LEFT, SUSPECT
-from gossipd.core.wire.messages import Ack, Err, Message, Ping, PushPull, PushPullEntry
+from gossipd.core.wire.messages import Ack, Alive, Err, Message, Ping, PushPull, PushPullEntry
 from gossipd.core.wire.reasons import OTHER_CLUSTER, TRUNCATED
 from gossipd.core.wire.stream import StreamDecoder
 from gossipd.errors import WireError
@@ -59,6 +59,17 @@ class SyncBench(Bench):
 
 
 # Requests and replies
+
+
+@pytest.mark.parametrize(
+    ("incarnation", "meta", "sent"), [(1, b"x", [b"", b"x"]), (1, b"", []), (0, b"x", []), (2, b"x", [])]
+)
+def test_a_member_with_two_records_under_one_incarnation_gets_both_to_refute_one(incarnation, meta, sent):
+    bench = SyncBench("bea")
+    bench.push_pulls.start(NON_MEMBER, False, lambda *_: None, 1.0, bench.out)
+    bench.finish(bench.exchanges("sync")[0], PushPull(False, [entry("bea", incarnation=incarnation, meta=meta)], b""))
+    bench.push_pulls.advance(1.0, bench.out)
+    assert [one.meta for one in bench.sent(Alive, bench.memberlist.members.get("bea").address)] == sent
 
 
 @pytest.mark.parametrize(
