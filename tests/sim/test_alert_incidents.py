@@ -227,7 +227,17 @@ def test_a_second_trouble_is_not_dated_from_the_first(second):
 def test_neither_is_one_that_was_reported_together_with_an_older_one():
     history = "updates; new a b c d; wait 25; cut b; wait 20; cut d; wait 50; start b; wait 100"
     *_, update = fleet_after(history).promises.mails
-    assert [(one["members"], one["since"][:18]) for one in update.document["groups"]] == [(["d"], "2027-01-15T08:00:3")]
+    assert [(one["members"], one["since"][:18]) for one in update.document["groups"]] == [(["d"], "2027-01-15T08:00:4")]
+
+
+def test_a_failure_is_not_dated_later_for_an_outage_that_came_before_it():
+    alert, *_ = mails_of("new a b c; wait 25; service c; wait 22; cut c; wait 60")
+    assert alert["groups"][0]["since"].startswith("2027-01-15T08:00:5")
+
+
+def test_a_late_alert_keeps_members_together_that_failed_one_after_the_other():
+    history = "new a b c d; wait 25; mail *; cut b; wait 15; cut c; wait 70; start b c; wait 30; mail; wait 150"
+    assert [group["members"] for group in mails_of(history)[0]["groups"]] == [["b", "c"]]
 
 
 def test_a_member_that_has_not_seen_the_end_gives_an_upper_bound_for_the_duration():

@@ -83,11 +83,10 @@ def describe(survey: Survey, sightings: Sequence[Sighting]) -> list[Described]:
 def facts_of(survey: Survey, sightings: Sequence[Sighting]) -> Iterator[Fact]:
     for group, _, topics, _ in describe(survey, sightings):
         short = group.shortened()
-        began = {seen.topic: seen.began for seen in survey.sightings.of(topics)}
-        first = min(began.values(), default=survey.now)
+        began = {seen.topic: survey.wall_time_of(seen.began) for seen in survey.sightings.of(topics)}
         for topic in topics:
             # A topic may later be named without the older ones. Those that began together still share a group.
-            later_s = int((began.get(topic, first) - first) // QUIET_S * QUIET_S)
+            later_s = int(max(began.get(topic, 0.0) - short.since, 0.0) // QUIET_S * QUIET_S)
             yield Fact(topic, short._replace(since=short.since + later_s), survey.node.name)
         if survey.lost and group.cause == TroubleCause.SERVICE:
             yield from _possible_outages(survey, group)
@@ -104,11 +103,13 @@ def _possible_outages(survey: Survey, own: Reported) -> Iterator[Fact]:
 
 def recorded_groups(facts: Iterable[Fact]) -> list[Described]:
     """Return the groups of these facts, without the members and outages that they do not stand for."""
-    by_group: dict[Reported, list[Topic]] = {}
+    by_group: dict[Reported, list[Fact]] = {}
     for fact in facts:
-        by_group.setdefault(fact.group, []).append(fact.topic)
+        by_group.setdefault(fact.group._replace(since=0), []).append(fact)
     groups = []
-    for group, topics in by_group.items():
+    for alike in by_group.values():
+        group = min(fact.group for fact in alike)
+        topics = [fact.topic for fact in alike]
         down = tuple(topic.service for topic in topics if topic.is_outage)
         if group.cause == OUTAGE and all(topic.aspect != OUTAGE for topic in topics):
             group = group._replace(cause=TroubleCause.SERVICE, reason=_reason_of_instances(group, topics))
