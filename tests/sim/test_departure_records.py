@@ -95,6 +95,17 @@ def test_a_machine_from_another_cluster_keeps_its_former_members_to_itself(arriv
     ]
 
 
+def test_even_if_a_seed_has_first_led_it_to_itself():
+    fleet = Fleet(world := World(1))
+    for step in ("new a b", "wait 5", "move_in s", "split s"):
+        fleet.apply(step)
+    serf = world.hosts["s"].core.serf
+    serf.merge_remote_state(serf.local_state(True, world.now), True, world.now, [])
+    for step in ("wait 5", "heal", "wait 70"):
+        fleet.apply(step)
+    assert views(world, "s-live") == {"s": "failed"}
+
+
 @pytest.mark.parametrize(
     "history", ["suspend b; wait 20; leave e; skip 25; wait 20; restore b", "move_in s; wait 30; restart s"]
 )
