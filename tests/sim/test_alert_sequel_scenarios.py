@@ -196,3 +196,11 @@ def test_a_survivor_learns_the_state_of_a_service_whose_member_has_reused_an_inc
         "wait 5; mail; forget d d; wait 12; restart h; wait 8; cut a b c e f g h i j k; wait 45; start g"
     )
     assert check_alerts(history, seed=701155)["10 true"]
+
+
+def test_a_new_failure_is_not_dated_from_the_start_of_a_member_that_had_an_earlier_one_in_its_ledger():
+    history = (
+        "new a b; wait 5; cut a; flap b 6 8 20; start a; stop_daemon b; wait 70; start b; wait 5; new c; wait 12; "
+        "split a; wait 60"
+    )
+    assert check_alerts(history, seed=712024)["10 true"]
