@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import signal
+import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
@@ -140,6 +141,16 @@ def system_log(monkeypatch: Any) -> list[str]:
     messages: list[str] = []
     monkeypatch.setattr("syslog.syslog", lambda priority, message: messages.append(message))
     return messages
+
+
+@pytest.fixture
+def central_europe() -> Iterator[None]:
+    """Set the local time zone."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+        time.tzset()
+        yield
+    time.tzset()
 
 
 @pytest.fixture(autouse=True)

@@ -22,14 +22,7 @@ def utc(text):
 
 NOW = utc("2026-12-31 11:00")
 
-
-@pytest.fixture(autouse=True)
-def central_europe():
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
-        time.tzset()
-        yield
-    time.tzset()
+pytestmark = pytest.mark.usefixtures("central_europe")
 
 
 @pytest.mark.parametrize(
