@@ -204,3 +204,13 @@ def test_a_new_failure_is_not_dated_from_the_start_of_a_member_that_had_an_earli
         "split a; wait 60"
     )
     assert check_alerts(history, seed=712024)["10 true"]
+
+
+def test_an_outage_that_has_ended_while_its_witness_was_off_gets_an_upper_bound():
+    history = "updates; new a b; new c; stop a; service c; wait 35; cut b; cut c; new c; mail *; wait 90; mail"
+    assert check_alerts(history, seed=722969)["10 true"]
+
+
+def test_a_reinstalled_member_that_has_met_only_a_leaving_one_has_not_found_its_cluster():
+    history = "new a b c; wait 60; kill b; kill c; wait 90; leave a; reinstall c; wait 12; wait 70"
+    assert check_alerts(history, seed=724657)["8 in time"]
