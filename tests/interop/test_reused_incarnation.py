@@ -8,22 +8,20 @@ from dataclasses import replace
 import pytest
 
 from gossipd.core.serf.tags import encode_map
-from gossipd.core.wire.packet import Envelope
 from gossipd.core.wire.stream import StreamDecoder, encode_push_pull
 from tests.support.processes import GOSSIP_PORT, WAIT_S, wait_until, wait_until_gossip_ends
+from tests.unit.core.wire.samples import envelope, read_stream
 
 
 def push_pull(agent, *entries):
     """Send `entries` to an agent as a peer's list, and return the entries of its reply by name."""
-    decoder = StreamDecoder(Envelope(None, b"", False, bytes), dialled=True)
+    decoder = StreamDecoder(envelope(), dialled=True)
     with socket.create_connection((agent.host, GOSSIP_PORT), WAIT_S) as connection:
         connection.sendall(encode_push_pull(False, entries, b""))
         while decoder.message is None:
             data = connection.recv(65536)
             assert data, "the reply is incomplete"
-            decoder.feed(data)
-            while decoder.advance():
-                pass
+            read_stream(decoder, data)
     return {entry.name: entry for entry in decoder.message.entries}
 
 
