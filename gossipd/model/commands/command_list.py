@@ -6,11 +6,12 @@ import json
 from typing import NamedTuple
 
 from gossipd.model.commands.handlers import is_run_id
+from gossipd.model.json_values import JSON_ERRORS, read_text
 
 CANNOT_LIST = b"it runs an earlier gossipd, or its handler has no signers"
 LIST_PAYLOAD = b"# gossipctl running\necho '%b'\n" % CANNOT_LIST
 """A member that does not recognize this payload of the query exec runs it as a script."""
-LISTED_CHARACTERS_MAX = 200  # of a command
+LISTED_CHARACTERS_MAX = 200  # of a command or a signer
 
 _HEADING = b"running commands:"  # Without this, a script that prints nothing would look like an idle member.
 _TIME_MAX = 1 << 36
@@ -39,9 +40,10 @@ def decode_list(response: bytes) -> list[RunningCommand] | None:
                 case [str(run_id), str(signer), int(started), str(command), *_] if (
                     is_run_id(run_id) and 0 <= started < _TIME_MAX
                 ):
-                    commands.append(RunningCommand(run_id, signer, started, command[:LISTED_CHARACTERS_MAX]))
+                    signer, command = (read_text(text, LISTED_CHARACTERS_MAX) for text in (signer, command))
+                    commands.append(RunningCommand(run_id, signer, started, command))
                 case _:
                     return None
-    except (ValueError, TypeError, RecursionError):
+    except JSON_ERRORS:
         return None
     return commands
