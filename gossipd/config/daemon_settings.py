@@ -455,6 +455,13 @@ HANDLER_SETTINGS: dict[str, Setting] = {
         "Skip a user event if any member has already run the script for the same name and payload, such as a date. "
         'Events without a payload are never skipped. The handler must set "once", and handle only user events.',
     ),
+    "overdue": Setting(
+        Seconds(10.0, allow_zero=True),
+        0.0,
+        'The job is a trouble if it has not succeeded on any member for this long, such as "30h" for a nightly job. '
+        'With "0s", there is no limit. The handler must set "unique".',
+        target="overdue_s",
+    ),
     "unsafe_names": Setting(
         Boolean(),
         False,

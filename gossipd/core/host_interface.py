@@ -14,6 +14,7 @@ class HostInterface:
     def __init__(self, serf: Serf) -> None:
         self._serf = serf
         self.blobs = serf.blobs  # The labels of services, for the API.
+        self.event_clock = serf.clocks.event
         self.handler_runs = serf.handler_runs  # The runs for user events, which survive a restart.
         self.local_node = serf.local_node  # This node's tags.
         self.member_clock = serf.clocks.member

@@ -8,13 +8,26 @@ from typing import NamedTuple
 
 from gossipd.core.events import UserEvent
 from gossipd.core.serf.event_history import event_id
+from gossipd.core.serf.job_table import (
+    ORDER_MAX,
+    SECONDS_MAX,
+    Dismissal,
+    JobState,
+    Reset,
+    Result,
+    Start,
+    Wait,
+    succeeded,
+)
+from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
+from gossipd.model.json_values import JSON_ERRORS, read_number, read_text
 
 EVENTS_MAX = 512  # By default, a member that returns catches up on no more events than this.
-TEXT_MAX = 1024
 DIGEST_LENGTH_MAX = 40
-TIME_MAX = 2**53
+UNKNOWN_TIMEOUT_S = 86400  # This is assumed for a run on version 0.3, whose record does not have the timeout.
+_HASH_LENGTH = 16  # A Lamport time may follow these characters of a digest.
 
 
 class LastRun(NamedTuple):
@@ -34,38 +47,73 @@ class JobRecord:
         self.started: dict[str, int] = {}  # The times of the runs of a `unique` handler, by `job_digest`.
         self.last = LastRun()
         self.running_since = 0  # The start of such a run on this member, until it has a result.
+        self.is_of_older_version = False  # It was read from a file or a reply of version 0.3, which has no job table.
 
-    def note_start(self, digest: str, wall_time: float) -> None:
-        self.running_since = self._next_time(wall_time)
+    def note_start(self, digest: str, wall_time: float, after: int = 0) -> None:
+        self.running_since = self._next_time(wall_time, after)
         self._add({digest: self.running_since})
 
-    def note_end(self, member: str, failure: str, wall_time: float) -> None:
-        self.last = LastRun(self._next_time(wall_time), member, failure)
+    def note_end(self, member: str, failure: str, wall_time: float, after: int = 0) -> LastRun:
+        self.last = LastRun(self._next_time(wall_time, after), member, failure)
+        return self.last
 
-    def note_late_end(self, member: str, failure: str) -> None:
-        """Record the end of the previous daemon's run. Whatever other members have run since its start is later."""
+    def note_late_end(self, member: str, failure: str) -> LastRun:
+        """Record the end of the run that has `running_since`. Whatever other members have started since is later."""
         own_time = self.last.time + 1 if self.last.member == member else 0
-        self.last = max(self.last, LastRun(max(self.running_since, own_time), member, failure))
+        run = LastRun(max(self.running_since, own_time), member, failure)
+        self.last = max(self.last, run)
+        return run
+
+    def forget_events_from(self, ltime: int) -> None:
+        """Drop the events without a payload whose Lamport times will be used again, as after a cluster's renaming."""
+        times = ((digest, digest[_HASH_LENGTH:]) for digest in self.started)
+        reused = {digest for digest, time in times if time.isdecimal() and int(time) >= ltime}
+        self.started = {digest: at for digest, at in self.started.items() if digest not in reused}
+
+    def news_for(self, state: JobState, member: str) -> JobState:
+        """Return what this record of `member` adds to the job table."""
+        time, runner, failure = self.last
+        result = Result(time, min(time // 1000, SECONDS_MAX), runner, failure)
+        news = JobState()
+        if failure:
+            # The record of another member may lack the success that has followed.
+            news = JobState(failure=result) if runner == member and time > state.failure.order else news
+        elif self.is_of_older_version and time > settled_run(state).time:
+            # A reset is recorded like a success. Only a success follows a start that has no other result.
+            has_run = any(state.failure.order < at <= time for at in {*self.started.values()} - {self.running_since})
+            reset = JobState(dismissal=Dismissal(time), wait=Wait(time, Reset.DISMISSED))
+            news = succeeded(result) if has_run else reset
+        start = Start(self.running_since, min(self.running_since // 1000, SECONDS_MAX), member, UNKNOWN_TIMEOUT_S)
+        return news._replace(start=start) if start.order > state.start.order else news
 
     def encode(self) -> bytes:
-        return json.dumps({"started": self.started, "last": self.last, "running": self.running_since}).encode()
+        fields = {"started": self.started, "last": self.last, "running": self.running_since, "table": True}
+        return json.dumps(fields).encode()
 
     def merge(self, encoded: bytes, is_from_peer: bool = False) -> None:
         """Add what another copy knows. Raises WireError, and then changes nothing."""
         try:
             fields = json.loads(encoded)
             time, member, failure = fields["last"]
-            last = LastRun(int(time) % TIME_MAX, str(member)[:TEXT_MAX], str(failure)[:TEXT_MAX])
-            running_since = int(fields["running"]) % TIME_MAX
-            self._add({key[:DIGEST_LENGTH_MAX]: int(at) % TIME_MAX for key, at in fields["started"].items()})
-        except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError):
+            last = LastRun(read_number(time, ORDER_MAX), read_text(member, NAME_MAX), read_text(failure, NAME_MAX))
+            running_since = read_number(fields["running"], ORDER_MAX)
+            started = fields["started"].items()
+            self._add({read_text(key, DIGEST_LENGTH_MAX): read_number(at, ORDER_MAX) for key, at in started})
+        except JSON_ERRORS:
             raise WireError(BAD_FIELD, "record of a job") from None
         self.last = max(self.last, last)
         if not is_from_peer:
             self.running_since = running_since
+            self.is_of_older_version = "table" not in fields
 
     def _add(self, started: dict[str, int]) -> None:
         self.started = dict(sorted((started | self.started).items(), key=lambda item: item[1])[-EVENTS_MAX:])
 
-    def _next_time(self, wall_time: float) -> int:
-        return 1 + max(int(wall_time * 1000), self.last.time, *self.started.values())
+    def _next_time(self, wall_time: float, after: int) -> int:
+        return 1 + max(int(wall_time * 1000), after, self.last.time, *self.started.values())
+
+
+def settled_run(state: JobState) -> LastRun:
+    """Return the entry of a record that ends the failures which are over according to the job table."""
+    time = max(state.success.order, state.dismissal.order)
+    return LastRun(time + 1 if time and time == state.failure.order else time, state.success.member)

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from gossipd.client.records import Job
 from gossipd.ctl.commands.web.page import render_page
 from gossipd.model.ranges import name_order
 from tests.support.browser import DOWN, END, ENTER, ESCAPE, HOME, PAGE_DOWN, TAB
@@ -26,6 +27,7 @@ from tests.support.web_page import Page, serving
 from tests.support.web_readings import NOW, change, member, trouble
 from tests.support.web_scene import RESTART_COMMAND, Scene
 from tests.unit.ctl.daemon import running_fake_daemon
+from tests.unit.daemon.rpc.fakes import NEW_JOB, a_job
 
 pytestmark = pytest.mark.slow
 
@@ -177,6 +179,19 @@ def test_the_failed_rack_is_on_the_first_screen_and_everything_is_legible(page, 
     page.run("location.hash = 'mode=map'")
     page.wait_for("#map", "rack=r7")
     assert_legible(page)
+
+
+def test_each_job_shows_its_state_and_its_last_runs(blank, tmp_path):
+    scene = three_members()
+    scene.jobs = [Job(a_job(Succeeded=NOW - 90_000, Started=NOW - 60, Failed=NOW, FailedOn="<i>b")), Job(NEW_JOB)]
+    show(blank, scene, tmp_path)
+    blank.resize(400, 700)
+    backup, report = blank.texts("#jobs li")
+    assert re.fullmatch(
+        "backup: failed · last success .+ on alpha · last start .+ · last failure .+ on <i>b .*", backup
+    )
+    assert report == "report: not run · 2 members can run it"
+    assert_legible(blank)
 
 
 def test_outages_of_services_neither_hide_nor_split_the_rack_that_caused_them(page, scene):

@@ -80,9 +80,11 @@ def test_its_history_needs_the_rule(rule, monkeypatch):
 
 def test_each_rule_has_a_history_and_is_in_the_manual():
     named = [*holds.TOPIC_HOLDS, *holds.MESSAGE_HOLDS, holds.unsteady, *(rule for rule, _ in endings.ENDINGS)]
-    assert [rule.__name__ for rule in named] == [*RULES] and HOLDS.keys() <= decisions.RULES.keys()
+    names = [rule.__name__ for rule in named]
+    # Jobs need the daemon, so the histories for `settled` are in test_job_scenarios.py.
+    assert [name for name in names if name != "settled"] == [*RULES] and HOLDS.keys() <= decisions.RULES.keys()
     manual = (ROOT / "docs/reference/gossipd-handlers.7.md").read_text()
-    assert [rule for rule in {**RULES, **decisions.RULES} if f"| **{rule}** |" not in manual] == []
+    assert [rule for rule in (*names, *decisions.RULES) if f"| **{rule}** |" not in manual] == []
 
 
 def test_a_hold_is_logged_only_when_the_alert_would_be_due():

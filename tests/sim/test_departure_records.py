@@ -3,6 +3,7 @@
 import pytest
 
 from gossipd.core.serf import snapshot_format
+from gossipd.core.serf.job_table import JobState, Setup
 from gossipd.core.serf.leave_confirmation import CONFIRMATION_MAX_S
 from gossipd.core.serf.members.departure_records import LISTED_MAX, SAMPLE_MAX
 from gossipd.core.serf.members.stale_departures import ABSENCE_S
@@ -93,6 +94,17 @@ def test_a_machine_from_another_cluster_keeps_its_former_members_to_itself(arriv
     assert [views(world, f"s-{state}") for state in ("live", "failed", "left")] == [
         {"s": status} for status in ("failed", "failed", "left")
     ]
+
+
+def test_nor_does_it_bring_the_jobs_of_that_cluster():
+    fleet = Fleet(world := World(1))
+    for step in ("new a b", "wait 5", "move_in s", "split s"):
+        fleet.apply(step)
+    for name in ("a", "s"):
+        world.hosts[name].core.jobs.merge(f"of-{name}", JobState(Setup(1, name, 1)), world.now)
+    for step in ("wait 5", "heal", "wait 70"):
+        fleet.apply(step)
+    assert [host.core.jobs.names() for host in world.running()] == [["of-a"]] * 3
 
 
 def test_even_if_a_seed_has_first_led_it_to_itself():

@@ -7,6 +7,7 @@ from copy import copy
 from ipaddress import ip_address
 from typing import Any
 
+from gossipd.client.records import Job
 from gossipd.ctl.commands.web.cluster import Cluster
 from gossipd.ctl.commands.web.data import page_data
 from gossipd.ctl.commands.web.history import History
@@ -28,6 +29,7 @@ class Scene:
             for one in plan_machines(count, network=20)
         }
         self.troubles: list[dict[str, Any]] = []
+        self.jobs: list[Job] = []
         self.changes: list[Change] = []
         self._history: History | None = None
 
@@ -61,5 +63,6 @@ class Scene:
         # The earlier reading must not change with the members.
         members = [copy(one) for one in self.members.values()]
         cluster = Cluster(reading(members, self.troubles, self.at), earlier.cluster if earlier else None)
+        cluster.health.jobs = self.jobs
         self._history = History(cluster, sorted(self.changes, key=lambda change: change.time), earlier)
         return page_data(self._history, since, live=live)

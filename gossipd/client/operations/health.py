@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Health, Member, TimedOut, Trouble, Unreachable
 from gossipd.errors import GossipdError
-from gossipd.model.health.trouble_groups import count_troubles
+from gossipd.model.health.trouble_groups import concerns_only, count_troubles
 from gossipd.model.health.troubles import TroubleCause, traits_of
 
 STARTING_WAIT_S = 3.0  # Unless the caller sets a time, a node that is starting is awaited this long.
@@ -79,7 +79,7 @@ class HealthReport(NamedTuple):
         """Return the report without the troubles that concern only members which the daemon has never seen alive."""
         names = set(self.health.secondhand)
         health = copy(self.health)
-        health.troubles = [one for one in health.troubles if not (one.members and names.issuperset(one.members))]
+        health.troubles = [one for one in health.troubles if not concerns_only(one, names)]
         return self._replace(health=health)
 
 

@@ -65,6 +65,8 @@ class Decisions:
 def _in_words(topic: Topic) -> str:
     if topic.is_outage:
         return f"outage of {topic.service}"
+    if topic.job:
+        return f"job {topic.job}"
     who = topic.member or "many members"
     if topic.aspect == INSTANCE:
         return f"{instance_id(topic.service, topic.place) or 'services'} on {who}"

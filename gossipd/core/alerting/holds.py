@@ -35,11 +35,13 @@ class Affected:
 
 
 def silenced(survey: Survey, kind: Affected) -> Iterable[str]:
-    """A silence covers the member or the service."""
+    """A silence covers the member or the service. An overdue job is not the trouble of one member."""
     scopes = {(silence.member, silence.service) for silence in survey.silences}
     names = {name for name, service in scopes if service in ("", kind.service)}
     if "" in names:
         return kind.troubles
+    if any(one.job and survey.node.jobs.get(one.job, survey.now).is_overdue for one in kind.troubles.values()):
+        return ()
     if scopes and not kind.service:
         for name, trouble in kind.troubles.items():
             is_own_loss = trouble.cause is TroubleCause.ISOLATED and survey.node.name in names

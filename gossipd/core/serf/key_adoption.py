@@ -10,6 +10,7 @@ from __future__ import annotations
 from gossipd.core.commands import AdoptCluster
 from gossipd.core.effects import Effect, Reply
 from gossipd.core.events import MEMBER_JOIN
+from gossipd.core.serf.job_table import JobTable
 from gossipd.core.serf.members.members import Members
 from gossipd.core.serf.queries.keys import Keys
 from gossipd.core.serf.shared import Component, SharedState
@@ -21,7 +22,7 @@ class Adoption(Component):
     """Runs the commands `AdoptKey` and `AdoptCluster`. Each takes effect when its keys have been saved."""
 
     def __init__(
-        self, shared: SharedState, members: Members, events: UserEvents, keys: Keys, silencer: Silencer
+        self, shared: SharedState, members: Members, events: UserEvents, keys: Keys, silencer: Silencer, jobs: JobTable
     ) -> None:
         super().__init__(shared)
         self._members = members
@@ -29,6 +30,7 @@ class Adoption(Component):
         self._events = events
         self._keys = keys
         self._silencer = silencer
+        self._jobs = jobs
 
     def adopt_key(self, key: bytes, id: int, now: float, out: list[Effect]) -> None:
         """Make `key` the primary key. If it is the first key of a node that is alone, a new cluster begins."""
@@ -51,6 +53,7 @@ class Adoption(Component):
             if not failure:
                 if not is_same_cluster:
                     self._silencer.discard(keep_own=False)
+                    self._jobs.keep_only(())
                     self._forget_members(now, out)
                     self._discard_messages(now, out)
                 if name_changes:

@@ -1,4 +1,4 @@
-"""`gossipctl reset-failed`: ends the trouble of a failed `once` handler, without running it."""
+"""`gossipctl reset-failed`: ends the trouble of a `once` handler, without running it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def run(arguments: Arguments) -> int:
         names = client.reset_failed(name)
     if not names:
         what = f"no job named {name!r}" if name else "no job"
-        error = f"{what} has failed on this member. To see where one has, run:"
+        error = f"{what} has a trouble that this member can dismiss. To see all troubles, run:"
         raise CommandFailed(Exit.NO_MATCH, error, "gossipctl status")
     show(arguments, {"names": names}, f"reset: {', '.join(names)}\n")
     return Exit.OK

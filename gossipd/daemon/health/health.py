@@ -18,6 +18,7 @@ from gossipd.config.value_types import split_seed
 from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis.paths.messages import ClockReading
 from gossipd.core.failures import FailureKind, JoinFailure
+from gossipd.core.job_troubles import with_job_troubles
 from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.seeds import Seeds
@@ -89,6 +90,7 @@ class Health:
             if (TroubleCause.ADDRESS, ()) in known:
                 known.add((TroubleCause.ADVERTISE, ()))
             troubles += [trouble for trouble in diagnosed if (trouble.cause, trouble.members) not in known]
+            troubles = with_job_troubles(engine.node, troubles, engine.wall(now), now)
         alone = self._alone_trouble(now)
         if alone and not any(traits_of(trouble.cause).prevents_joining for trouble in troubles):
             troubles.append(alone)

@@ -581,6 +581,7 @@ COMMANDS: dict[str, CommandSpec] = {
     "end-silence": CommandSpec(Permission.ADMIN, "end silences", {b"Id": text}, Session._end_silence),
     # A test alert needs ADMIN, because it may wake a person, and the output of its script may contain anything.
     "test-alert": CommandSpec(Permission.ADMIN, "send test alerts", None, Session._test_alert),
+    "jobs": CommandSpec(Permission.READ, "list jobs", None, _immediate_handler(lambda backend: backend.jobs_body())),
     "reset-failed": CommandSpec(Permission.ADMIN, "reset failed jobs", {b"Name": text}, Session._reset_failed),
     "invite": CommandSpec(
         Permission.ADMIN,

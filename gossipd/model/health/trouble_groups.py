@@ -13,7 +13,7 @@ All times are in seconds on one clock, which the caller chooses.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence, Set
 from math import inf
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
@@ -119,6 +119,11 @@ class _Dated(NamedTuple, Generic[T]):
 def by_importance(troubles: Iterable[T]) -> list[T]:
     """Return the troubles in the order of docs/json.md: outages first, and the harmless ones last."""
     return sorted(troubles, key=lambda one: (one.cause != TroubleCause.OUTAGE, traits_of(one.cause).is_harmless))
+
+
+def concerns_only(trouble: TroubleLike, names: Set[str]) -> bool:
+    """Return True if a trouble would end if these members were gone."""
+    return bool(trouble.members) and names >= set(trouble.members) and not traits_of(trouble.cause).outlasts_members
 
 
 def count_troubles(troubles: Iterable[TroubleLike]) -> int:

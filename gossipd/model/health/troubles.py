@@ -41,6 +41,8 @@ class Traits(NamedTuple):
     """A test can find this cause from timeouts alone, which a shortage of CPU at either end produces too."""
     is_local_fault: bool = False
     """The trouble lies inside a machine, and is independent of whether members reach it."""
+    outlasts_members: bool = False
+    """The trouble still counts when its members have failed or are gone."""
     is_logged: bool = True
     """The daemon logs the start and the end of the trouble. Most others are logged already, as member events."""
     is_shared: bool = True
@@ -94,7 +96,7 @@ class TroubleCause(StrEnum):
     FLAPPING = "flapping", Traits(common_reason="have stopped responding repeatedly")
     HANDLER = "handler", Traits(is_local_fault=True, has_private_advice=True)
     ISOLATED = "isolated", Traits(cuts_off=True, prevents_joining=True, is_logged=False)
-    JOB = "job", Traits(is_local_fault=True)
+    JOB = "job", Traits(is_local_fault=True, outlasts_members=True)
     KEY = "key", Traits(prevents_joining=True)
     LEFT_OUT = "left out", Traits(is_harmless=True, is_shared=False, has_private_advice=True)
     LOSS = "loss", Traits(may_be_load=True, common_reason="packets are lost")
@@ -183,6 +185,7 @@ class Trouble:
     advice_member: str = ""  # The one member whose name or address the advice uses, if it does not fit all of them.
     services: tuple[str, ...] = ()  # The affected services. Only a summary of many troubles has more than one.
     place: str = ""  # The place of the affected instance, if it is in a list.
+    job: str = ""  # The job to which the trouble belongs. Its member is then only where that last ran.
     is_planned: bool = False  # The trouble is an outage that only drains and leaves have caused.
     # This is set if the reason or the advice may have a secret. Only this machine's administrators then see them,
     # and everyone else gets the trouble `without_secrets`.

@@ -125,6 +125,10 @@ def test_a_name_is_unique_across_files(read):
         ('[[handler]]\nrun = "x"\non = ["user"]\nunique = true', 'unique: needs the key "once"'),
         ('[[handler]]\nrun = "x"\non = ["members"]\nonce = "a"\nunique = true', "only user events"),
         ('[[handler]]\nrun = "x"\non = ["user"]\nonce = "a"\nunique = true\n' * 2, "give each job its own"),
+        (
+            '[[handler]]\nrun = "x"\non = ["user"]\nonce = "a"\noverdue = "30h"',
+            "overdue: is only for handlers with unique",
+        ),
         ('[[handler]]\nrun = "x"\non = ["isolated"]\nonce = "alert"', "only member events"),
         ('[[handler]]\nrun = "x"\non = ["user"]\nonce = true', 'such as "alert"'),
         ('[[handler]]\nrun = "x"\non = ["check"]', "handler.on: expected"),

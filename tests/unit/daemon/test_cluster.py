@@ -43,12 +43,14 @@ class Daemon:
         serf: SerfConfig | None = None,
         restored: RestoredState | None = None,
         name: str = "",
+        seed: float | None = None,
         **changes: Any,
     ) -> None:
         self.address: Address = (f"127.0.0.{number}", 7946)
         self.network, self.seeds = network, seeds
         config = NodeConfig(a_swim_config(name or f"n{number}", self.address, **changes), serf or SerfConfig())
-        node = Node(config, rng=Random(number), entropy=Random(number).randbytes, restored=restored)
+        seed = seed or number
+        node = Node(config, rng=Random(seed), entropy=Random(seed).randbytes, restored=restored)
         self.port = network.port(self.address)
         self.engine = Engine(node, self.port, Lifecycle(), trio.current_time, lambda: 0.0)
         self.events: list[str] = []

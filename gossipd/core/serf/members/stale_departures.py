@@ -72,14 +72,14 @@ class StaleDepartures(Component):
         """Compare this node's members with those of a peer, whose records have been added."""
         recorded = {record.name for record in state.departures}
         listed = {*state.status_ltimes, *recorded} - {self._local_name}
-        alive = state.status_ltimes.keys() - {*state.left, *(state.failed or ())}
+        alive = _live_members(state)
         has_missed_something = self._local_name not in alive or state.horizon > self._last_ltime
         if has_missed_something and not listed.isdisjoint(self._last_known):
             self._note_absence()
         self._names = {name for name in self._names if name in self._table or name in self._departures}
         self._names -= {name for name in alive & self._names if self._roster.is_active(name)}
         unknown = self._names - listed
-        if not self._has_moved(alive - {self._local_name}, state.horizon):
+        if not self.has_moved(state):
             unknown = {name for name in unknown if self._status_ltime(name) < state.horizon}
         self._withhold(unknown | ((self._names & self._snapshot.withheld) - recorded), out)
         if self._snapshot.is_rekeyed and state.has_live_member_besides(self._local_name):
@@ -87,9 +87,10 @@ class StaleDepartures(Component):
             self._memberlist.gossiper.catch_up(now)  # The peer has got no records yet.
         self._remember(state, listed, now)
 
-    def _has_moved(self, peers: set[str], horizon: int) -> bool:
+    def has_moved(self, state: PushPullState) -> bool:
         """Return True if a new key has led this node to a cluster with strangers. A lone new node is no cluster."""
-        return self._snapshot.is_rekeyed and not peers <= self._last_known and (len(peers) > 1 or horizon > 0)
+        peers = _live_members(state) - {self._local_name} if self._snapshot.is_rekeyed else set()
+        return not peers <= self._last_known and (len(peers) > 1 or state.horizon > 0)
 
     def _status_ltime(self, name: str) -> int:
         known = self._table.get(name) or self._departures.get(name)
@@ -110,3 +111,7 @@ class StaleDepartures(Component):
         is_higher = self._snapshot.horizon < state.horizon <= self._clocks.member.time
         if is_higher and all(name in self._table or name in self._departures for name in listed):
             self._snapshot.raise_horizon(state.horizon)
+
+
+def _live_members(state: PushPullState) -> set[str]:
+    return state.status_ltimes.keys() - {*state.left, *(state.failed or ())}

@@ -12,7 +12,7 @@ from gossipd.ctl.commands.status.screen import headline, when_left
 from gossipd.ctl.public_health import public_health
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.model.health.advice import advice_text
-from gossipd.model.health.trouble_groups import group_troubles
+from gossipd.model.health.trouble_groups import concerns_only, group_troubles
 from gossipd.model.health.troubles import NAMES_SHOWN, THIS_MACHINE, TroubleCause, details_advice
 
 TEXT_BYTES_MAX = 800  # This leaves room for the performance data, because NRPE 2 passes on only the first 1 KiB.
@@ -47,9 +47,7 @@ def level_of(report: HealthReport, thresholds: Thresholds) -> Level:
     has_outage = any(trouble.cause == TroubleCause.OUTAGE and not trouble.planned for trouble in troubles)
     if report.is_cut_off or has_outage or (thresholds.critical is not None and len(failed) >= thresholds.critical):
         return Level.CRITICAL
-    has_other_trouble = any(
-        trouble.planned or not trouble.members or set(trouble.members) - failed for trouble in troubles
-    )
+    has_other_trouble = any(trouble.planned or not concerns_only(trouble, failed) for trouble in troubles)
     if len(failed) >= thresholds.warning or has_other_trouble or report.members_needed:
         return Level.WARNING
     return Level.OK

@@ -11,7 +11,7 @@ from math import inf
 from typing import Any
 
 from gossipd.base.text import printable
-from gossipd.client.blocking import Silence, Trouble
+from gossipd.client.blocking import Job, Silence, Trouble
 from gossipd.ctl.commands.status.document import advice_json
 from gossipd.ctl.commands.web.cluster import Cluster, State, cached_order
 from gossipd.ctl.commands.web.history import Episode, History
@@ -22,6 +22,7 @@ from gossipd.ctl.silences import describe_scope
 from gossipd.ctl.text.cutting import ELLIPSIS
 from gossipd.ctl.text.short_names import shorten_names
 from gossipd.model.health.incidents import LENGTH_MAX_S
+from gossipd.model.health.jobs import TROUBLED
 from gossipd.model.health.shared_tags import SharedTag
 from gossipd.model.health.trouble_groups import as_example
 from gossipd.model.health.troubles import NAMES_SHOWN
@@ -52,6 +53,7 @@ def page_data(history: History, since: str = "", *, live: bool = True) -> Json:
         "doubt": cluster.doubt and {"reason": cluster.doubt.reason, "since": _ms(cluster.doubt.since)},
         "groups": [_group_json(cluster, group_id) for group_id in cluster.groups],
         "silences": [_silence_json(silence) for silence in cluster.health.silences],
+        "jobs": [_job_json(job) for job in cluster.health.jobs],
         "main_failure": cluster.failures[0] if cluster.failures else None,
         "timeline": _timeline_json(history, since),
         "history": _history_json(history),
@@ -108,6 +110,22 @@ def _silence_json(silence: Silence) -> Json:
         "until": _ms(round(silence.until)),
         "reason": silence.reason,
         "author": silence.author,
+    }
+
+
+def _job_json(job: Job) -> Json:
+    runs = (
+        ("success", job.succeeded, job.succeeded_on),
+        ("start", job.started, job.started_on),
+        ("failure", job.failed, job.failed_on),
+    )
+    return {
+        "name": job.name,
+        "state": job.state,
+        "has_trouble": job.state in TROUBLED,
+        "members": job.members,
+        "overdue_ms": 1000 * job.overdue,
+        "runs": [{"kind": kind, "time": _ms(time), "member": member} for kind, time, member in runs if member],
     }
 
 

@@ -26,6 +26,7 @@ function draw() {
         noticeView(cluster, doubt),
         cluster && h("div", {id: "overview"}, troublesView(cluster, doubt), timelineView(cluster, doubt)),
         cluster && silencesView(cluster, doubt),
+        cluster && jobsView(cluster, doubt),
         cluster && membersView(cluster, doubt),
         cluster && historyView(cluster, doubt),
       ),

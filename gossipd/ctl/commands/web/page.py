@@ -25,6 +25,7 @@ SCRIPTS = (
     "widgets.js",
     "header.js",
     "troubles.js",
+    "jobs.js",
     "timeline.js",
     "history.js",
     "rows.js",

@@ -131,6 +131,7 @@ class Dispatcher:
         No script runs before the caller's next checkpoint.
         """
         self.replace(handlers)
+        self.jobs.start()
         for handler, event in self._user_runs.resume(handlers):
             self._enqueue(handler, event)
         if self.jobs.by_key or any(kind in (ANY, QUERY) for handler in handlers for kind, _ in handler.filters):

@@ -5,6 +5,9 @@ of alerts, for two purposes:
 
 * Before it runs a `unique` handler, a member asks whether another one has started it for the same payload.
 * A failed run is a fault of its member until a later run has ended on any member, or until it is reset.
+
+The runs of a `unique` handler also go into the job table (job_keeper.py), from which every member derives the trouble.
+Its fault is only for members with version 0.3.
 """
 
 from __future__ import annotations
@@ -15,8 +18,8 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from math import inf
-from random import uniform
+from math import ceil, inf
+from random import Random
 
 import trio
 
@@ -24,9 +27,13 @@ from gossipd.base.text import format_duration
 from gossipd.config.handlers import Handler
 from gossipd.core.alerting.keepers import KEEPERS
 from gossipd.core.events import MEMBERS, TROUBLE, UserEvent
-from gossipd.core.job_record import JobRecord, job_digest
+from gossipd.core.job_record import JobRecord, job_digest, settled_run
+from gossipd.core.job_troubles import OUTPUT_COMMAND, last_failure
+from gossipd.core.serf.job_table import JobState, Result, Start, succeeded
 from gossipd.core.serf.ledger_exchange import TIMEOUT_S, SharedLedger
 from gossipd.daemon.engine import Engine
+from gossipd.daemon.handlers.dispatch.job_keeper import JobKeeper
+from gossipd.daemon.handlers.dispatch.older_job_members import OlderJobMembers, unique_job_key
 from gossipd.daemon.handlers.dispatch.record_file import RecordFile
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.results import JOB_PREFIX
@@ -35,15 +42,15 @@ from gossipd.daemon.tasks import Tasks
 from gossipd.errors import WireError
 from gossipd.model.health import history
 from gossipd.model.health.advice import advise, command
+from gossipd.model.health.jobs import LAST_RUN, NO_RESULT
 from gossipd.model.health.troubles import TroubleCause
 
 ASKS_MAX = 8  # A member asks so often while another one is asking too, and then runs the job.
 PAUSE_S = 1.0  # The longest pause between those attempts.
 REVIEW_S = 10.0  # While a member shows a failure, it asks this often for later runs.
 NOT_RUN = "could not be carried out"
-NO_RESULT = "has no result, because gossipd or the machine stopped"
 # Only the handler service has the output of a run that has outlasted a restart.
-OUTPUT_ADVICE = advise("for its output, run:", command("journalctl -e -u gossipd -u gossipd-handlers"))
+OUTPUT_ADVICE = advise("for its output, run:", OUTPUT_COMMAND)
 
 Candidates = Callable[[str, int], list[str]]
 """Returns up to so many of the first members that have a `once` name."""
@@ -52,8 +59,15 @@ Candidates = Callable[[str, int], list[str]]
 class Job:
     """The record of one handler, which survives an edit of its script."""
 
-    def __init__(self, engine: Engine, key: str, handler: Handler, candidates: Candidates, snapshot_path: str) -> None:
+    def __init__(
+        self, engine: Engine, key: str, handler: Handler, candidates: Candidates, snapshot_path: str, keeper: JobKeeper
+    ) -> None:
         self.handler = handler
+        self._keeper = keeper
+        self._rng = Random(f"{engine.node.name} {engine.clock()}")
+        self._first_ltime = engine.node.host.event_clock.time  # No earlier event can arrive with this time.
+        if handler.unique:
+            keeper.own_starts.setdefault(handler.once, None)
         self.queued: set[str] = set()  # The digests of the events whose runs wait or run here.
         self._engine = engine
         self._key = key
@@ -78,7 +92,13 @@ class Job:
     async def run(self) -> None:
         """Keep the fault and the file in step with the record, until `stop` is called."""
         await self._file.load()
+        self._record.forget_events_from(self._first_ltime)
         self._awaits_earlier_run = bool(self._record.running_since)
+        if self.handler.unique:
+            await self._keeper.loaded.wait()
+            self._keeper.own_starts[self.handler.once] = self._record.running_since
+            self._keeper.put(self.handler.once, self._record.news_for(self._state(), self._engine.node.name))
+            self._keeper.wake()
         self._loaded.set()
         if not self._is_stopped:
             self._engine.node.ledger_exchange.responders[self._key] = self._respond
@@ -97,6 +117,12 @@ class Job:
         self._engine.node.ledger_exchange.responders.pop(self._key, None)
         self._changed.set()
 
+    def wake(self) -> None:
+        self._changed.set()
+
+    def _state(self) -> JobState:
+        return self._keeper.state(self.handler.once) if self.handler.unique else JobState()
+
     def is_repeat(self, event: UserEvent) -> bool:
         return job_digest(event) in self.queued or job_digest(event) in self._record.started
 
@@ -112,17 +138,27 @@ class Job:
             self._is_asking = False
             if not is_contended:
                 break
-            await trio.sleep(uniform(0, PAUSE_S))
+            await trio.sleep(self._rng.uniform(0, PAUSE_S))
         if job_digest(event) in self._record.started:
             return False
         if engine.life.end_requested.is_set():  # The members may not have been asked. The next daemon resumes the run.
             await trio.sleep_forever()
         self._awaits_earlier_run = False
-        self._record.note_start(job_digest(event), self._wall_time())
+        self._note_start(event)
         await self._file.save()
         await self._exchange()
         self._log(f"started {self.handler.once}")
         return True
+
+    def _note_start(self, event: UserEvent) -> None:
+        node, name, state, wall_time = self._engine.node, self.handler.once, self._state(), self._wall_time()
+        self._record.note_start(job_digest(event), wall_time, state.last_order)
+        order = self._keeper.own_starts[name] = self._record.running_since
+        start = Start(order, int(wall_time), node.name, ceil(self.handler.timeout_s))
+        # A lost run remains a trouble until this one has succeeded.
+        self._keeper.put(
+            name, JobState(start=start, failure=last_failure(node, state, wall_time, self._engine.clock()))
+        )
 
     async def note_result(self, result: ProcessResult) -> None:
         await self._note_end("" if result.succeeded else result.in_words(), result.in_words(with_duration=True))
@@ -144,20 +180,27 @@ class Job:
         is_news = self.handler.unique or (failure != self.failure if failure else bool(record.last.failure))
         if self._awaits_earlier_run:
             outcome += f" (started {format_duration(self._wall_time() - record.running_since / 1000)} earlier)"
-            record.note_late_end(name, failure)
+        if record.running_since:
+            run = record.note_late_end(name, failure)
         else:
-            record.note_end(name, failure, self._wall_time())
+            run = record.note_end(name, failure, self._wall_time(), self._state().last_order)
         self._awaits_earlier_run = False
         record.running_since = 0
         self._changed.set()
         if is_news:
             self._log(f"ran {self.handler.once}, which {outcome}")
+        if self.handler.unique:
+            result = Result(run.time, int(self._wall_time()), name, failure)
+            self._keeper.put(self.handler.once, JobState(failure=result) if failure else succeeded(result))
+            await self._keeper.file.save()
+        if is_news:
             await self._file.save()
 
     async def reset(self) -> None:
-        self._record.note_end(self._engine.node.name, "", self._wall_time())
         self._update_fault()
-        self._log(f"no longer reports that {self.handler.once} failed: an administrator has run reset-failed")
+        if self.failure:  # The job table has not ended it.
+            self._record.note_end(self._engine.node.name, "", self._wall_time())
+            self._update_fault()
         await self._file.save()
 
     def _log(self, text: str) -> None:
@@ -168,14 +211,17 @@ class Job:
 
     def _update_fault(self) -> None:
         engine = self._engine
+        if self._record.last.failure:
+            self._record.last = max(self._record.last, settled_run(self._state()))
         if self._is_stopped or not self.failure:
             engine.faults.clear(self)
             return
         name = self.handler.once
         cause = TroubleCause.JOB if self.handler.unique else TroubleCause.HANDLER
         advice = advise(*OUTPUT_ADVICE, "to dismiss the failure, run:", command(f"gossipctl reset-failed {name}"))
-        age_s = max(self._wall_time() - self._record.last.time / 1000, 0.0)
-        engine.faults.report(self, Fault(cause, f"the last run of the job {name} {self.failure}", advice), age_s=age_s)
+        known, time = self._state().failure, self._record.last.time
+        age_s = max(self._wall_time() - (known.at if known.order == time else time / 1000), 0.0)
+        engine.faults.report(self, Fault(cause, f"{LAST_RUN}{name} {self.failure}", advice), age_s=age_s)
 
     async def _exchange(self) -> bool:
         """Merge the record with those of the first members. Return True if one of them is about to claim a run."""
@@ -209,9 +255,22 @@ class Jobs:
     """Has a `Job` for each handler with `once` that runs for member events or user events."""
 
     def __init__(self, engine: Engine, candidates: Candidates, snapshot_path: str, tasks: Tasks) -> None:
-        self._new_job = partial(Job, engine, candidates=candidates, snapshot_path=snapshot_path)
+        self._engine = engine
+        self._keeper = JobKeeper(engine, snapshot_path)
+        self._older_members = OlderJobMembers(engine, self._keeper, tasks)
+        self._new_job = partial(Job, engine, candidates=candidates, snapshot_path=snapshot_path, keeper=self._keeper)
         self._tasks = tasks
         self.by_key: dict[str, Job] = {}
+        engine.node.jobs.listeners.append(self._on_change)
+
+    def start(self) -> None:
+        """Follow the job table. Call this after the first `replace`."""
+        self._tasks.start(self._keeper.run)
+        self._older_members.start()
+
+    def _on_change(self, name: str) -> None:
+        if job := self.by_key.get(unique_job_key(name)):
+            job.wake()
 
     def replace(self, handlers: Sequence[Handler]) -> None:
         counts: Counter[str] = Counter()
@@ -229,11 +288,14 @@ class Jobs:
                     self._tasks.start(earlier[key].run)
                 self.by_key[key] = earlier.pop(key)
                 self.by_key[key].handler = handler
+        self._keeper.set_handlers(handlers)
         for job in earlier.values():
             job.stop()
 
     def stop(self) -> None:
         """End the tasks. Results that arrive afterwards are still recorded."""
+        self._keeper.stop()
+        self._older_members.stop()
         for job in self.by_key.values():
             job.stop()
 
@@ -244,8 +306,17 @@ class Jobs:
         return self.by_key.get(token.partition(b" ")[0].decode(errors="replace"))
 
     async def reset(self, once: str) -> list[str]:
-        """End this member's failures of the jobs with this name, or of all if it is "". Return their names."""
+        """End the troubles of the jobs with this name, or of all if it is "". Return their names."""
         failed = [job for job in self.by_key.values() if job.failure and once in ("", job.handler.once)]
+        dismissed = self._keeper.dismiss(once)
+        for name in dismissed:
+            self._older_members.ask(name)
+        names = sorted({*dismissed, *(job.handler.once for job in failed)})
+        for name in names:
+            text = f"no longer reports a trouble of {name}: an administrator has run reset-failed"
+            self._engine.run_in_core(partial(self._engine.node.host.shared_log.write, history.JOB, text))
+        if dismissed:
+            await self._keeper.file.save()
         for job in failed:
             await job.reset()
-        return sorted({job.handler.once for job in failed})
+        return names

@@ -1,15 +1,14 @@
-"""Keeps the ledger of a `trouble` handler, or the record of a job, in a file."""
+"""Keeps the ledger of a `trouble` handler, the record of a job, or the job table in a file."""
 
 from __future__ import annotations
 
 import logging
 import threading
 from contextlib import suppress
+from typing import Protocol
 
 import trio
 
-from gossipd.core.alerting.ledger import Ledger
-from gossipd.core.job_record import JobRecord
 from gossipd.daemon.state.files import read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
 from gossipd.daemon.system.threads import in_thread
@@ -20,10 +19,15 @@ READ_WAIT_S = 10.0  # A disk that hangs holds the first alert up for this long.
 log = logging.getLogger("gossipd.handlers")
 
 
+class Storable(Protocol):
+    def encode(self) -> bytes: ...
+    def merge(self, encoded: bytes, /) -> object: ...
+
+
 class RecordFile:
     """The file of a record, which lies next to the snapshot. Without a snapshot, there is none."""
 
-    def __init__(self, record: Ledger | JobRecord, suffix: str, snapshot_path: str) -> None:
+    def __init__(self, record: Storable, suffix: str, snapshot_path: str) -> None:
         self._record = record
         self._path = f"{snapshot_path}.{suffix}" if snapshot_path else ""
         self._saved = record.encode()

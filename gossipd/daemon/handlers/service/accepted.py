@@ -42,7 +42,15 @@ from gossipd.errors import ConfigError
 from gossipd.files.writer import PRIVATE_MODE
 
 _NODE_NAME = "node_name"  # Each stored handler with `signers` has the value of `node.name` under this key.
-_NEWER_DEFAULTS = {"signers": "", "after_s": AFTER_S, "remind_s": 0.0, "updates": False, "needs": (), "unique": False}
+_NEWER_DEFAULTS = {
+    "signers": "",
+    "after_s": AFTER_S,
+    "remind_s": 0.0,
+    "updates": False,
+    "needs": (),
+    "unique": False,
+    "overdue_s": 0.0,
+}
 _SIGNERS_KEY = re.compile(r"""(?m)(?:^|[{,])[ \t]*["']?signers["']?[ \t]*=(?![ \t]*(?:""|'')[^"'])""")
 """This matches where a settings file, even an invalid one, sets `signers` to something other than an empty string."""
 

@@ -51,6 +51,37 @@ def test_the_format_extends_that_of_earlier_versions():
     assert merged(STORED).told == [incident("x", "a")]
 
 
+def job_incident(reason, topic=None):
+    topic = topic or Topic("", "job", place="x")
+    return Incident("1", 5, 0, 1, 0, (Fact(topic, Reported("job", ("a",), (), 5, reason), "me"),))
+
+
+@pytest.mark.parametrize(
+    ("reason", "names"), [("the last run of the job x timed out", ["the job x", "a"]), ("overdue", ["the job x"])]
+)
+def test_a_job_is_stored_as_faults_that_the_previous_version_neither_ends_nor_repeats(reason, names):
+    stored = encoded(job_incident(reason))
+    assert json.loads(stored)[0]["incident"][2] == [[0, [["job", "", "me", 0, 0, False, names]]]]
+    assert merged(stored).told[0].facts == job_incident(reason).facts
+
+
+def test_a_job_that_the_previous_version_has_reported_is_known_under_its_own_topic():
+    reason = "the last run of the job x timed out"
+    assert merged(encoded(job_incident(reason, Topic("a", "job")))).told[0].facts == job_incident(reason).facts
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_job_lasts_although_the_previous_version_has_ended_the_fault_of_its_member(order):
+    (record,) = json.loads(encoded(job_incident("the last run of the job x timed out")))
+    rows = [["job", "", "me", 0, 0, False, ["the job x"]], ["job", "", "me", 9, 2, False, ["a"]]]
+    record["incident"][2] = [[0, rows[::order]]]
+    assert [fact.topic.job for fact in merged(json.dumps([record]).encode()).told[0].lasting] == ["x"]
+
+
+def test_text_that_cannot_be_encoded_is_replaced():
+    assert lasting(merged(encoded(incident("x", "a")).replace(b'"a"', b'"\\udc80\\ud800"'))) == {"\udc80\ufffd"}
+
+
 def test_the_end_that_an_earlier_version_has_left_in_a_sent_alert_is_not_trusted():
     assert lasting(merged(STORED[:-2] + b',"times":[9,7]}]')) == {"a"}
 
@@ -98,7 +129,7 @@ def test_released_claims_make_room_for_a_new_one():
         b"{}",
         b"[1]",
         b"[" * 9999,
-        *(STORED.replace(b'"a"', bad) for bad in (b"1", b'"\\ud800"', b'"%b"' % (b"a" * exchange.BYTES_MAX))),
+        *(STORED.replace(b'"a"', bad) for bad in (b"1", b'"%b"' % (b"a" * exchange.BYTES_MAX))),
         STORED[:-2] + b',"claims":[[[],1]]}]',
         encoded(incident("x", "a")).replace(b"0,false", b"%d,false" % len(Resolution)),
     ],

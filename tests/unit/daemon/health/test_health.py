@@ -16,6 +16,7 @@ from gossipd.config.daemon_settings import DiscoverySection
 from gossipd.config.schema import Config
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.guard import Guard
+from gossipd.core.serf.job_table import JobTable
 from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, Faults
 from gossipd.daemon.health.health import DISCOVERY_START_S, STARTING_MAX_S, Health
@@ -77,6 +78,7 @@ class Machine:
         self.rejoiner = self.host = self.diagnosis = self
         self.unreached, self.is_short_of_cpu = list, lambda now: False
         self.departures = SimpleNamespace(searched=self.known)
+        self.jobs = JobTable()
         self.searched_addresses, self.is_resolving = lambda: self.searched, lambda: self.resolving
         self.faults = Faults(self.clock, Guard())
         self.health = Health(self, self, self, self.address_watcher(), service_troubles=list)

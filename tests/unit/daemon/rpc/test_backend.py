@@ -10,6 +10,7 @@ from types import SimpleNamespace as Fake
 from gossipd import __version__
 from gossipd.config.handlers import parse_handler_spec
 from gossipd.config.schema import Config
+from gossipd.core.serf.job_table import JobTable
 from gossipd.core.serf.members.departures import Departures
 from gossipd.daemon.rpc.backend import LEFT_RECENTLY_S, Backend
 from gossipd.model.health.troubles import Trouble, TroubleCause
@@ -26,7 +27,7 @@ def a_quiet_backend() -> Backend:
     node.address = ("10.0.0.5", 7946)
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
     node.stats, node.member_count, node.failed = lambda: {"members": "3"}, lambda: 3, lambda: ["bea"]
-    node.departures = Departures()
+    node.departures, node.jobs = Departures(), JobTable()
     engine = Fake(node=node, tags={"role": "web"}, port=Fake(counters={"c": 1}), counters={"a": 2})
     engine.clock, engine.wall = lambda: 7.5, lambda moment: moment + 1000
     parts = {
@@ -76,7 +77,7 @@ def test_the_health_reply_dates_its_troubles_by_the_wall_clock():
     backend.health.troubles = lambda: [Trouble(TroubleCause.DOWN, ("bea",), 2.0, "silent")]
     body = backend.health_body()
     (trouble,) = body.pop("Troubles")
-    assert body.pop("Silences") == body.pop("Secondhand") == []
+    assert body.pop("Silences") == body.pop("Secondhand") == body.pop("Jobs") == []
     assert body == {"Cluster": "prod", "Node": "ann", "Members": 3, "Failed": ["bea"], "Left": {}, "CanCheck": True}
     assert (trouble["Cause"], trouble["Since"], trouble["Reason"]) == ("down", 1002.0, "silent")
 

@@ -38,6 +38,7 @@ from gossipd.model.health.troubles import Trouble
                 "AdviceMember": "a",
                 "AdviceParts": [{"Command": False, "Text": "run:"}, {"Command": True, "Text": "ls"}],
                 "Cause": "unknown",
+                "Job": "",
                 "Members": ("a",),
                 "Place": "",
                 "Planned": False,

@@ -54,6 +54,7 @@ def test_the_summary_of_the_cluster():
         "doubt": {"reason": "why", "since": ms(-5)},
         "main_failure": None,
         "silences": [],
+        "jobs": [],
     }
     assert sent(members)["live"] and sent(members)["doubt"] is None
 

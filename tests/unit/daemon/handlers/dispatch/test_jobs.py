@@ -11,7 +11,7 @@ import trio
 
 from gossipd.core.commands import SendEvent
 from gossipd.core.events import UserEvent
-from gossipd.core.job_record import EVENTS_MAX, JobRecord
+from gossipd.core.job_record import EVENTS_MAX, JobRecord, job_digest
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.shared_log import ENTRIES_AT_ONCE, TEXT_BYTES_MAX
 from gossipd.daemon.handlers.dispatch import record_file
@@ -105,6 +105,24 @@ async def test_each_event_without_a_payload_runs_once_although_its_runner_then_d
         cluster[0].scope.cancel()
         await trio.sleep(20)
         assert runs(cluster) == [[b"", b""], [], []]
+
+
+@in_virtual_time
+async def test_events_without_a_payload_run_although_the_event_clock_has_begun_anew(tmp_path):
+    for _ in range(2):
+        async with machines(2, tmp_path) as cluster:
+            for payload in (None, None, b"monday"):
+                await cluster[1].send(payload)
+    assert runs(cluster) == [[b"", b""], []]
+
+
+def test_a_record_keeps_the_events_from_before_the_restored_clock():
+    record = JobRecord()
+    digests = [job_digest(UserEvent("backup", None, ltime, False)) for ltime in (6, 7)]
+    for digest in digests:
+        record.note_start(digest, 100)
+    record.forget_events_from(7)
+    assert [*record.started] == digests[:1]
 
 
 @in_virtual_time

@@ -1,0 +1,455 @@
+"""The troubles and alerts of `unique` jobs, in clusters of daemons in virtual time."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+
+import pytest
+import trio
+
+from gossipd.core.commands import AddSilence
+from gossipd.core.job_record import UNKNOWN_TIMEOUT_S, JobRecord
+from gossipd.core.job_troubles import LOST_S, SHARED_FAULT_S
+from gossipd.core.serf import job_table
+from gossipd.core.serf.job_table import JobState, Result, Setup
+from gossipd.core.serf.ledger_exchange import SharedLedger
+from gossipd.daemon.handlers.dispatch import older_job_members
+from gossipd.daemon.handlers.dispatch.job_keeper import REMOVAL_REVIEW_S, REVIEW_PAUSE_S, SAVES_PER_LIMIT
+from gossipd.daemon.handlers.dispatch.older_job_members import JOBS_PER_POLL, POLL_S, OlderJobMembers
+from gossipd.daemon.health.faults import Fault
+from gossipd.model.health.jobs import NO_RESULT
+from gossipd.model.health.troubles import TroubleCause
+from gossipd.model.members.stops import StopKind
+from tests.support.job_cluster import EPOCH, MAIL, job, job_cluster
+from tests.support.slow import first_is_quick
+from tests.support.virtual import in_virtual_time
+
+FAILED = "Trouble: n1: the last run of the job backup failed with status 1"
+LOST = "Trouble: n1: the last run of the job backup has no result"
+OVERDUE = "the job backup has not succeeded for more than 1m40s"
+SUCCEEDED = "All clear: the job backup has succeeded on n{}".format
+DISMISSED = "All clear: the job backup was dismissed without a success"
+
+
+@in_virtual_time
+async def test_each_job_of_a_member_has_its_own_alert_and_all_clear(tmp_path):
+    async with job_cluster(tmp_path, job(), job("report"), size=3) as cluster:
+        await cluster.night(2, "report", wait_s=20)
+        await cluster.night(1, wait_s=20)
+        assert len(cluster.troubles(1)) == len(cluster.troubles(3)) == 2
+        await cluster.night(0, wait_s=30)
+        assert await cluster.dismiss(3, "") == ["report"] and not cluster.troubles(3)
+        await trio.sleep(30)
+        assert not cluster.troubles(1) and not cluster.live[1].engine.faults.troubles()
+        assert [subject.partition("; still open")[0] for subject in cluster.subjects()] == [
+            "Trouble: n1: the last run of the job report failed with status 2",
+            FAILED,
+            SUCCEEDED(1),
+            DISMISSED.replace("backup", "report"),
+        ]
+        assert (cluster.states(), cluster.states("report")) == ({"succeeded"}, {"dismissed"})
+
+
+@pytest.mark.parametrize("fate", first_is_quick("forgotten", "failed", "reinstalled", "rebooted"))
+@in_virtual_time
+async def test_a_run_whose_member_dies_is_a_trouble_until_the_next_success(tmp_path, fate):
+    async with job_cluster(tmp_path) as cluster:
+        await cluster.night(run_s=300, wait_s=5)
+        await cluster.kill(1)
+        await trio.sleep(20)
+        assert cluster.states() == {"unknown"}
+        if fate == "forgotten":
+            await cluster.forget(1)
+        elif fate == "failed":
+            await trio.sleep(LOST_S)
+        else:
+            if fate == "reinstalled":
+                cluster.erase(1)
+            cluster.boot(1)
+        await trio.sleep(40)
+        assert cluster.states() == {"no result"}
+        await cluster.night(run_s=40, wait_s=30)
+        assert cluster.states() == {"no result"} and len(cluster.subjects()) == 1
+        await trio.sleep(50)
+        alert, over = cluster.subjects()
+        assert alert.startswith(LOST) and over.startswith(SUCCEEDED(min(cluster.live)))
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_the_success_of_an_overlapping_run_does_not_hide_the_loss_of_the_next(tmp_path):
+    async with job_cluster(tmp_path) as cluster:
+        await cluster.stop(1, StopKind.REBOOT)
+        await trio.sleep(15)
+        await cluster.night(run_s=100, wait_s=10)
+        cluster.boot(1)
+        await trio.sleep(30)
+        await cluster.night(run_s=500, wait_s=80)
+        assert cluster.states() == {"running"} and cluster.record(3)["SucceededOn"] == "n2"
+        await cluster.kill(1)
+        await trio.sleep(LOST_S + 50)
+        assert cluster.subjects() == [LOST]
+        await cluster.forget(1)
+        await trio.sleep(30)
+        assert cluster.record(3)["Failed"] == pytest.approx(cluster.record(3)["Started"], abs=1)
+
+
+@in_virtual_time
+async def test_a_run_that_is_in_progress_at_a_dismissal_still_counts(tmp_path):
+    async with job_cluster(tmp_path, size=2) as cluster:
+        await cluster.night(1, wait_s=5)
+        for status, state in (1, "failed"), (0, "succeeded"):
+            await cluster.night(status, run_s=10, wait_s=5)
+            assert await cluster.dismiss(2) == ["backup"]
+            await trio.sleep(10)
+            assert cluster.states() == {state} and bool(cluster.live[1].engine.faults.troubles()) == bool(status)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("member", "subjects"), [("n1", [f"Trouble: n1: {OVERDUE}"]), ("", [])])
+@in_virtual_time
+async def test_only_a_silence_of_everything_holds_an_overdue_job(tmp_path, member, subjects):
+    async with job_cluster(tmp_path, job(overdue_s=100), size=3) as cluster:
+        await cluster.night(wait_s=5)
+        await cluster.live[2].engine.run_command(AddSilence(3600.0, "repair", member, everything=not member))
+        await trio.sleep(130)
+        assert cluster.subjects() == subjects
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_member_that_is_cut_off_does_not_claim_that_there_was_no_success(tmp_path):
+    async with job_cluster(tmp_path, job(overdue_s=100), size=3) as cluster:
+        await cluster.night(wait_s=5)
+        cluster.split(3)
+        await trio.sleep(110)
+        assert cluster.troubles(3) == ["the job backup has had no known success for more than 1m40s"]
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_removed_job_begins_anew_on_a_new_member(tmp_path):
+    async with job_cluster(tmp_path, job(overdue_s=200), candidates=1, size=3) as cluster:
+        await cluster.night(1, wait_s=150)
+        cluster.reload(1, MAIL)
+        await trio.sleep(40)
+        cluster.handlers[4] = (MAIL, job(overdue_s=200))
+        cluster.boot(4)
+        await trio.sleep(120)
+        assert cluster.subjects() == [FAILED, "All clear: the job backup has been removed"]
+        assert cluster.states() == {"dismissed"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [2, 3])
+@in_virtual_time
+async def test_a_stopped_daemon_or_the_only_peer_has_until_the_timeout(tmp_path, size):
+    async with job_cluster(tmp_path, size=size) as cluster:
+        await cluster.night(run_s=3000, wait_s=5)
+        await (cluster.kill(1) if size == 2 else cluster.stop(1, StopKind.DAEMON))
+        await trio.sleep(job().timeout_s + LOST_S - 10)
+        assert cluster.states() == {"unknown"}
+        await trio.sleep(60)
+        assert cluster.subjects() == [LOST]
+
+
+@pytest.mark.parametrize("cause", first_is_quick("no event", "members gone", "reinstalled without it"))
+@in_virtual_time
+async def test_a_job_that_does_not_run_becomes_overdue(tmp_path, cause):
+    async with job_cluster(tmp_path, job(overdue_s=100), candidates=1, size=3) as cluster:
+        if cause != "no event":
+            await cluster.stop(1, StopKind.NONE)
+        if cause == "members gone":
+            await cluster.forget(1)
+        elif cause != "no event":
+            cluster.erase(1)
+            cluster.handlers[1] = (MAIL,)
+            cluster.boot(1)
+        await trio.sleep_until(95)
+        assert cluster.states() == {"not run"}
+        await trio.sleep(30)
+        assert cluster.subjects() == [f"Trouble: n1: {OVERDUE}"]
+        assert await cluster.dismiss(3) == ["backup"]
+        await trio.sleep(40)
+        assert cluster.subjects()[1:] == [DISMISSED]
+        assert cluster.states() == {"dismissed" if cause == "no event" else ""}
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_the_shortest_limit_applies_and_a_longer_one_is_no_success(tmp_path):
+    async with job_cluster(tmp_path, job(overdue_s=100)) as cluster:
+        await cluster.night(wait_s=1)
+        cluster.reload(2, MAIL, job())
+        await trio.sleep(130)
+        assert cluster.troubles(4) == [OVERDUE]
+        cluster.reload(1, MAIL, job(overdue_s=1000))
+        await trio.sleep(40)
+        assert cluster.subjects()[1:] == [
+            "All clear: the job backup is no longer overdue, because its settings have changed"
+        ]
+        assert cluster.record(4)["Overdue"] == 1000
+
+
+async def short_split(cluster):
+    await cluster.night(run_s=50, wait_s=5)
+    cluster.split(1, 3)
+    await trio.sleep(40)
+    cluster.split()
+
+
+async def reboot_after_the_run(cluster):
+    await cluster.night(wait_s=2)
+    await cluster.stop(1, StopKind.REBOOT)
+    await trio.sleep(70)
+    cluster.boot(1)
+
+
+async def removed_handlers(cluster):
+    for number in (1, 2):
+        cluster.reload(number, MAIL)
+    await trio.sleep(300)
+    assert cluster.states() == {""}
+    cluster.reload(2, MAIL, job(overdue_s=200))
+    await trio.sleep(120)
+
+
+async def handlers_removed_while_stopped(cluster):
+    for number in (1, 2):
+        await cluster.stop(number, StopKind.DAEMON)
+        cluster.handlers[number] = (MAIL,)
+        cluster.boot(number)
+        await trio.sleep(10)
+        assert cluster.states() == {"not run" if number == 1 else ""}
+    await trio.sleep(300)
+
+
+async def reinstalled_candidate(cluster):
+    await cluster.night(wait_s=5)
+    await cluster.kill(1)
+    cluster.erase(1)
+    cluster.boot(1)
+    await trio.sleep(10)
+    assert cluster.record(1)["SucceededOn"] == "n1"
+
+
+async def weekend(cluster):
+    await cluster.night(wait_s=150)
+    for number in (1, 2, 3, 4):
+        await cluster.stop(number)
+    await trio.sleep(500)
+    cluster.boot(1, 2, 3, 4)
+    await trio.sleep(120)
+
+
+@pytest.mark.parametrize(
+    "work",
+    first_is_quick(
+        short_split,
+        reboot_after_the_run,
+        removed_handlers,
+        handlers_removed_while_stopped,
+        reinstalled_candidate,
+        weekend,
+    ),
+)
+@in_virtual_time
+async def test_ordinary_work_sends_no_alert_about_the_job(tmp_path, work):
+    async with job_cluster(tmp_path, job(overdue_s=200)) as cluster:
+        await work(cluster)
+        await trio.sleep(50)
+        assert not cluster.mails() and cluster.states() <= {"succeeded", "not run", ""}
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_the_all_clear_after_a_long_split_says_that_the_run_continues(tmp_path):
+    async with job_cluster(tmp_path) as cluster:
+        await cluster.night(run_s=400, wait_s=5)
+        cluster.split(1)
+        await trio.sleep(120)
+        cluster.split()
+        await trio.sleep(120)
+        alert, over = cluster.subjects()
+        assert alert == LOST and "the job backup is running on n1" in over
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_an_overdue_job_stays_so_over_a_weekend(tmp_path):
+    async with job_cluster(tmp_path, job(overdue_s=100), size=2) as cluster:
+        await trio.sleep(120)
+        await cluster.kill(1, 2)
+        await trio.sleep(500)
+        cluster.boot(1, 2)
+        await trio.sleep(60)
+        assert cluster.states() == {"overdue"} and len(cluster.mails()) == 1
+
+
+@in_virtual_time
+async def test_a_member_that_has_left_for_good_keeps_no_jobs_of_others(tmp_path):
+    async with job_cluster(tmp_path, candidates=1, size=2) as cluster:
+        await cluster.stop(2, StopKind.NONE)
+        cluster.split(2)
+        cluster.boot(2)
+        await trio.sleep(2)
+        assert cluster.record(1) and not cluster.record(2)
+
+
+@in_virtual_time
+async def test_a_cluster_without_jobs_stores_and_sends_nothing_about_them(tmp_path):
+    async with job_cluster(tmp_path, candidates=0, size=2) as cluster:
+        assert b"Jobs" not in cluster.live[1].engine.node.serf.local_state(False, trio.current_time())
+        await cluster.stop(1)
+        assert not list(tmp_path.glob("*/*job*"))
+
+
+@in_virtual_time
+async def test_a_job_beyond_the_limit_is_reported_and_so_are_its_failures(tmp_path, monkeypatch):
+    monkeypatch.setattr(job_table, "JOBS_MAX", 1)
+    async with job_cluster(tmp_path, job("report"), job(), size=1) as cluster:
+        await cluster.night(1, wait_s=15)
+        assert any("a job is not followed" in one.reason for one in cluster.live[1].engine.faults.troubles())
+        assert cluster.troubles(1) == [FAILED.removeprefix("Trouble: n1: ")]
+
+
+@in_virtual_time
+async def test_the_table_is_stored_at_a_limited_rate_and_while_a_job_waits(tmp_path):
+    async with job_cluster(tmp_path, job(overdue_s=10 * SAVES_PER_LIMIT), size=1) as cluster:
+        path, contents = tmp_path / "n1/snapshot.jobs", set()
+        await trio.sleep(30)
+        assert json.loads(path.read_text().splitlines()[1])[-1][-1] >= trio.current_time() - 10 - 2 * REVIEW_PAUSE_S
+        for order in range(1, 101):
+            cluster.live[1].engine.node.jobs.merge("other", JobState(Setup(order)), trio.current_time())
+            await trio.sleep(REVIEW_PAUSE_S / 20)
+            contents.add(path.read_text())
+        assert 5 <= len(contents) <= 7
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_removal_waits_for_a_departed_member_with_the_job(tmp_path):
+    async with job_cluster(tmp_path, size=3) as cluster:
+        await cluster.stop(2)
+        await trio.sleep(5)
+        cluster.reload(1, MAIL)
+        await trio.sleep(30)
+        assert cluster.states() == {"not run"}
+        await cluster.forget(2)
+        await trio.sleep(REMOVAL_REVIEW_S + 2)
+        assert cluster.states() == {""}
+
+
+# Version 0.3
+
+
+@in_virtual_time
+async def test_a_shared_failure_that_the_table_lacks_is_shown_after_a_pause(tmp_path):
+    async with job_cluster(tmp_path, size=1) as cluster:
+        await cluster.night(wait_s=2)
+        reason = "the last run of the job backup timed out"
+        cluster.live[1].engine.faults.report(cluster, Fault(TroubleCause.JOB, reason, ()))
+        await trio.sleep(SHARED_FAULT_S - 3)
+        assert not cluster.troubles(1)
+        await trio.sleep(3)
+        assert cluster.troubles(1) == [reason]
+
+
+@in_virtual_time
+async def test_polls_take_turns_and_become_rarer_in_a_larger_cluster(tmp_path, monkeypatch):
+    asked = []
+    monkeypatch.setattr(OlderJobMembers, "ask", lambda _, name: asked.append((trio.current_time() // POLL_S, name)))
+    monkeypatch.setattr(older_job_members, "POLLERS_MAX", 0.5)
+    names = [f"j{number}" for number in range(JOBS_PER_POLL + 1)]
+    async with job_cluster(tmp_path, *map(job, names), size=1):
+        await trio.sleep(2 * POLL_S)
+    assert asked == [*((2, name) for name in names[:-1]), (4, names[-1])]
+
+
+def older_record(started, last, running=0):
+    """Return a record as version 0.3 encodes it. The times are in virtual seconds."""
+    started = {f"{at:016x}": (EPOCH + at) * 1000 for at in started}
+    fields = {
+        "started": started,
+        "last": [(EPOCH + last[0]) * 1000, *last[1:]],
+        "running": running and (EPOCH + running) * 1000,
+    }
+    return json.dumps(fields).encode()
+
+
+@pytest.mark.parametrize(
+    ("failure", "running", "state"),
+    [("", 0, "succeeded"), ("timed out", 0, "failed"), ("\ud800", 0, "failed"), ("", 20, "no result")],
+    ids=ascii,
+)
+@in_virtual_time
+async def test_a_record_that_the_older_version_has_stored_fills_the_table(tmp_path, failure, running, state):
+    (tmp_path / "n1").mkdir()
+    (tmp_path / "n1/snapshot.job.backup-1").write_bytes(older_record([-9, running or -9], (-5, "n1", failure), running))
+    async with job_cluster(tmp_path, candidates=1, size=2) as cluster:
+        assert cluster.states() == {state}
+        assert cluster.record(2)["Failure"] == (NO_RESULT if running else failure.replace("\ud800", "\ufffd"))
+
+
+@in_virtual_time
+async def test_a_member_without_the_handler_follows_the_runs_of_an_older_one(tmp_path):
+    def respond(request):
+        requests.append(json.loads(request.ledger)["last"])
+        return SharedLedger(request.handler, record)
+
+    async def state_after(*fields):
+        nonlocal record
+        record = older_record(*fields)
+        await trio.sleep(POLL_S + 1)
+        return cluster.record(2)["State"]
+
+    requests, record = [], b""
+    async with job_cluster(tmp_path, candidates=1, size=2) as cluster:
+        older = cluster.live[1]
+        older.dispatcher.jobs.stop()
+        older.engine.node.ledger_exchange.responders["job.backup-1"] = respond
+        await trio.sleep(2 * POLL_S)
+        assert not requests  # It is known to have the table, until it restarts.
+        older.engine.run_in_core(older.engine.node.host.local_node._memberlist.states.announce)
+        assert await state_after([50], (0, "n1", "timed out"), 50) == "failed"
+        assert await state_after([50], (60, "n1", "")) == "succeeded"
+        assert await state_after([50, 70], (71, "n1", "timed out")) == "failed"
+        assert await state_after([50, 70], (80, "n1", "")) == "dismissed"
+        assert await state_after([50, 70, 90], (91, "n1", "timed out")) == "failed"
+        await cluster.dismiss(2)
+        await trio.sleep(1)
+        assert [(EPOCH + 91) * 1000 + 1, "n1", ""] in requests  # A poll may coincide with the dismissal.
+        assert await state_after([100], (91, "n1", "timed out"), 100) == "running"
+        assert await state_after([], (0, "", "")) == "no result"  # It has been reinstalled.
+
+
+def news_in(*fields, state=None):
+    record = JobRecord()
+    record.merge(older_record(*fields))
+    return record.news_for(state or JobState(), "n1")
+
+
+def test_an_older_record_gives_only_its_own_failure_and_only_once():
+    failure = news_in([1], (2, "n1", "timed out")).failure
+    assert failure == Result((EPOCH + 2) * 1000, EPOCH + 2, "n1", "timed out")
+    assert news_in([1], (2, "n2", "timed out")) == JobState()
+    assert news_in([1], (2, "n1", "timed out"), state=JobState(failure=failure._replace(at=5))) == JobState()
+
+
+def test_a_reset_during_a_run_on_an_older_member_is_no_success():
+    news = news_in([3], (4, "n1", ""), 3)
+    assert news.dismissal.order and not news.success.order and news.start.timeout_s == UNKNOWN_TIMEOUT_S
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_member_ends_the_alert_of_a_witness_that_cannot(tmp_path):
+    async with job_cluster(tmp_path, candidates=1, size=3) as cluster:
+        await cluster.night(1)
+        (witness,) = [
+            process for process in cluster.processes if any(run.script == "mail" for run in process.launcher.runs)
+        ]
+        witness.backend.health.troubles = partial(list, witness.backend.health.troubles())
+        await cluster.night(0, wait_s=90)
+        assert cluster.subjects()[:2] == [FAILED, SUCCEEDED(1)]
