@@ -17,6 +17,7 @@ READS = (
     "cat /",
     "grep ",
     "gossipctl events --since",
+    "gossipctl jobs",
     "gossipctl members",
     "gossipctl query",
     "gossipctl services",
@@ -30,6 +31,7 @@ OMITTED = "[...]"
 VARIES = {
     r"\b[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d": "MOMENT",
     r"\bfor (\d+[dhms])+": "for a while",
+    r"\b(\d+[dhms])+ ago\b": "a while ago",
     r"\[\d+\]": "[PID]",
     r"\d\d:\d\d:\d\d": "TIME",
     r"(?<=\d):[3-6]\d{4}\b": ":DYNAMIC_PORT",

@@ -10,10 +10,14 @@ import pytest
 from tests.packages.conftest import TOLERATES_SLOW_RESTARTS
 from tests.packages.guides import follow
 from tests.support.pages import block_of, section_of
+from tests.support.processes import wait_until
 
 SOON_S = 60.0
 ALERTS = '[[handler]]\non = ["trouble"]\nonce = "mail"\nrun = "true"\nafter = "2s"\nupdates = true\n'
 DB = '[[service]]\nname = "db"\nport = 5432\nrun = "test ! -e /run/broken"\n'
+MAIL = '[[handler]]\non = ["trouble"]\nrun = "echo $GOSSIPD_REASON >>/run/mail/subjects"\nuser = "root"\nafter = "2s"\n'
+JOB = '[[handler]]\non = ["user:{0}"]\nonce = "{0}"\nunique = true\nrun = "/usr/local/bin/backup"\nuser = "root"\n'
+JOBS = "".join(map(JOB.format, ("backup", "report", "archive")))
 BACKUP = "#!/bin/sh\ncat >>/root/runs\nwhile [ -e /run/slow ]; do sleep 0.2; done\ntest ! -e /run/full\n"
 
 
@@ -37,6 +41,7 @@ def webs(boot, installed):
 def test_the_history_of_a_bystander_has_each_fact_of_a_night(webs):
     web1, web2, web3 = webs
     follow("jobs.md", {machine.name: machine for machine in webs}, ipv6=False)
+    web1.run("tar -tzf /root/srv.tar.gz")
     for machine in webs:
         machine.write("/usr/local/bin/backup", BACKUP, 0o755)
     web3.run("gossipctl status --wait 60s")
@@ -87,6 +92,54 @@ def test_the_history_of_a_bystander_has_each_fact_of_a_night(webs):
     web1.wait("journalctl -b -u gossipd | grep 'once handler skipped'", SOON_S)
     web1.wait("gossipctl status | grep -c backup | grep -x 0", SOON_S)
     assert [machine.output("cat /root/runs").count("tomorrow") for machine in webs] == [0, 1, 0]
+
+
+def test_a_job_cannot_be_lost_silently(webs):
+    def subjects():
+        return [line for line in web3.output("cat /run/mail/subjects").splitlines() if "job" in line]
+
+    def expect(pattern):
+        wait_until(lambda: any(fnmatch(line, pattern) for line in subjects()), subjects, SOON_S)
+
+    web1, web2, web3 = webs
+    for machine in webs:
+        machine.write("/etc/gossipd/test.toml", MAIL if machine is web3 else JOBS)
+        machine.write("/usr/local/bin/backup", BACKUP, 0o755)
+        machine.run("mkdir /run/mail; systemctl restart gossipd")
+    web3.wait("gossipctl jobs | grep -c 'not run.* 2$' | grep -x 3", SOON_S)
+
+    # Ordinary work: gossipd restarts during a run, and its machine reboots after it.
+    web1.run("touch /run/slow; gossipctl status --wait 60s; gossipctl event backup")
+    web1.wait("test -e /root/runs", SOON_S)
+    web1.run("systemctl restart gossipd; rm /run/slow")
+    web3.wait("gossipctl jobs | grep '^backup  *succeeded .* on web1'", SOON_S)
+    web1.run("systemctl --no-block reboot")
+    wait_until(web1.awaits_boot, "web1 shuts down", SOON_S)
+    web1.boot()
+    web3.run("gossipctl status --wait 60s --members 3")
+    assert not subjects()
+
+    # One failed job does not hide the next.
+    web1.run("touch /run/full; gossipctl event report")
+    expect("Trouble: web1: the last run of the job report failed with status 1")
+    web1.run("gossipctl event backup")
+    expect("Trouble: web1: the last run of the job backup failed with status 1")
+    assert web3.run("gossipctl reset-failed") == "reset: backup, report\n"
+    expect("All clear: the job backup was dismissed without a success*")
+
+    # The member dies during a run, and is forgotten.
+    web1.run("touch /run/slow; gossipctl event archive")
+    web3.wait("gossipctl jobs | grep '^archive  *running'", SOON_S)
+    web1.power_fails()
+    web3.wait("gossipctl forget web1", SOON_S)
+    expect("Trouble: web1: the last run of the job archive has no result*")
+    web3.run("! gossipctl status; gossipctl event archive")
+    expect("All clear: the job archive has succeeded on web2*")
+
+    # The event of a job is misspelled.
+    web2.write("/etc/gossipd/typo.toml", JOB.format("typo").replace("user:typo", "user:tpyo") + 'overdue = "10s"\n')
+    web2.run("gossipctl reload && gossipctl event typo")
+    expect("Trouble: web2: the job typo has not succeeded for more than 10s")
 
 
 def test_a_key_is_revoked_through_a_forwarded_socket_only_when_all_members_are_reached(webs):
