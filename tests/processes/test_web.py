@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from gossipd.client.records import Job
+from gossipd.client.records import Job, Silence
 from gossipd.ctl.commands.web.page import render_page
 from gossipd.model.ranges import name_order
 from tests.support.browser import DOWN, END, ENTER, ESCAPE, HOME, PAGE_DOWN, TAB
@@ -192,6 +192,17 @@ def test_each_job_shows_its_state_and_its_last_runs(blank, tmp_path):
     )
     assert report == "report: not run · 2 members can run it"
     assert_legible(blank)
+
+
+def test_a_list_has_a_section_only_while_it_has_items(blank, tmp_path):
+    scene = three_members()
+    fields = {"Id": "3fa85f64", "Member": "alpha", "Service": "", "Reason": "<i>disk", "Author": "ann"}
+    scene.silences = [Silence(fields | {"Since": NOW, "Until": NOW + 600})]
+    show(blank, scene, tmp_path)
+    assert blank.texts("#silences-title") == ["Silenced alerts"]
+    (silence,) = blank.texts("#silences li")
+    assert re.fullmatch(".*alpha until .+: <i>disk · ID 3fa85f64, by ann", silence)
+    assert blank.texts("#jobs") == []
 
 
 def test_outages_of_services_neither_hide_nor_split_the_rack_that_caused_them(page, scene):

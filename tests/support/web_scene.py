@@ -7,7 +7,7 @@ from copy import copy
 from ipaddress import ip_address
 from typing import Any
 
-from gossipd.client.records import Job
+from gossipd.client.records import Job, Silence
 from gossipd.ctl.commands.web.cluster import Cluster
 from gossipd.ctl.commands.web.data import page_data
 from gossipd.ctl.commands.web.history import History
@@ -30,6 +30,7 @@ class Scene:
         }
         self.troubles: list[dict[str, Any]] = []
         self.jobs: list[Job] = []
+        self.silences: list[Silence] = []
         self.changes: list[Change] = []
         self._history: History | None = None
 
@@ -64,5 +65,6 @@ class Scene:
         members = [copy(one) for one in self.members.values()]
         cluster = Cluster(reading(members, self.troubles, self.at), earlier.cluster if earlier else None)
         cluster.health.jobs = self.jobs
+        cluster.health.silences = self.silences
         self._history = History(cluster, sorted(self.changes, key=lambda change: change.time), earlier)
         return page_data(self._history, since, live=live)

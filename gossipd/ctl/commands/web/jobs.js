@@ -2,17 +2,8 @@
 "use strict";
 
 function jobsView({jobs, now}, doubt) {
-  if (!jobs.length) return null;
-  return h(
-    "section",
-    {id: "jobs", "aria-labelledby": "jobs-title", "data-anchor": "section"},
-    h("div", {class: "bar"}, h("h2", {id: "jobs-title"}, "Jobs"), lastKnown(doubt)),
-    h(
-      "ul",
-      {},
-      jobs.map(job => jobView(job, now)),
-    ),
-  );
+  const items = jobs.map(job => jobView(job, now));
+  return listSection("jobs", "Jobs", doubt, items);
 }
 
 function jobView({name, state, has_trouble, members, overdue_ms, runs}, now) {

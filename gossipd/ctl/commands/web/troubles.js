@@ -47,26 +47,17 @@ function troublesView(cluster, doubt) {
 
 // Describes the section that says which alerts are held back. It exists only while there are silences.
 function silencesView({silences, now}, doubt) {
-  if (!silences.length) return null;
-  return h(
-    "section",
-    {id: "silences", "aria-labelledby": "silences-title", "data-anchor": "section"},
-    h("div", {class: "bar"}, h("h2", {id: "silences-title"}, "Silenced alerts"), lastKnown(doubt)),
+  const items = silences.map(({id, scope, until, reason, author}) =>
     h(
-      "ul",
-      {},
-      silences.map(({id, scope, until, reason, author}) =>
-        h(
-          "li",
-          {key: id},
-          h("b", {}, capitalize(scope)),
-          h("span", {title: formatFullTime(until)}, ` until ${formatMoment(until, now)}: `),
-          h("bdi", {}, printable(reason)),
-          h("span", {class: "dim"}, printable(` · ID ${id}${author && `, by ${author}`}`)),
-        ),
-      ),
+      "li",
+      {key: id},
+      h("b", {}, capitalize(scope)),
+      h("span", {title: formatFullTime(until)}, ` until ${formatMoment(until, now)}: `),
+      h("bdi", {}, printable(reason)),
+      h("span", {class: "dim"}, printable(` · ID ${id}${author && `, by ${author}`}`)),
     ),
   );
+  return listSection("silences", "Silenced alerts", doubt, items);
 }
 
 function noTroublesText(cluster, doubt) {

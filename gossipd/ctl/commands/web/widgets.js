@@ -5,6 +5,17 @@ const COPIED_MS = 2000; // how long a copy button shows its result
 
 const mark = state => h("span", {class: `mark ${state}`, "aria-hidden": "true"}, MARKS[state]);
 
+// Describes a section with a plain list. It exists only while there are `items`.
+function listSection(id, title, doubt, items) {
+  if (!items.length) return null;
+  return h(
+    "section",
+    {id, "aria-labelledby": `${id}-title`, "data-anchor": "section"},
+    h("div", {class: "bar"}, h("h2", {id: `${id}-title`}, title), lastKnown(doubt)),
+    h("ul", {}, items),
+  );
+}
+
 // Describes a button that opens the details of a member. It must be inside a list (see keyboard.js).
 function nameButton(cluster, name, ...after) {
   const member = cluster.byName.get(name);
