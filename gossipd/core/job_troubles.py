@@ -49,7 +49,7 @@ def status_of(node: Node, state: JobState, wall_time: float, now: float) -> JobS
         return JobStatus.OVERDUE
     if state.is_open:
         return JobStatus.RUNNING if node.serf.roster.is_active(state.start.member) else JobStatus.UNKNOWN
-    if state.wait.reset == Reset.DISMISSED or state.failure.order > state.success.order:
+    if state.was_dismissed:
         return JobStatus.DISMISSED
     return JobStatus.SUCCEEDED if state.success.order else JobStatus.NOT_RUN
 
@@ -118,6 +118,6 @@ def ending_of(state: JobState, reason: str, age_s: float) -> str:
         return "is no longer overdue, because its settings have changed"
     if not reset and state.is_open:
         return f"is running on {state.start.member}"
-    if wait.reset == Reset.DISMISSED or state.failure.order > state.success.order:
+    if state.was_dismissed:
         return "was dismissed without a success"
     return f"has succeeded on {state.success.member}"

@@ -9,7 +9,6 @@ are running.
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from enum import StrEnum
@@ -19,12 +18,12 @@ from typing import Any, NamedTuple
 from gossipd.base.text import to_bytes, to_text
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.model.json_values import JSON_ERRORS, read_number, read_text
+from gossipd.model.services.tags import is_service_name
 
 JOBS_MAX = 200  # A further job displaces a removed one, or else is not followed.
 ROW_BYTES_MAX = 4000
 ORDER_MAX = 2**53
 SECONDS_MAX = 2**35
-_NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 
 
 class Setup(NamedTuple):
@@ -84,6 +83,11 @@ class JobState(NamedTuple):
     @property
     def has_failed(self) -> bool:
         return self.failure.order > max(self.success.order, self.dismissal.order)
+
+    @property
+    def was_dismissed(self) -> bool:
+        """True if a dismissal rather than a success has ended the last trouble. The job must have none now."""
+        return self.wait.reset == Reset.DISMISSED or self.failure.order > self.success.order
 
     @property
     def is_overdue(self) -> bool:
@@ -179,7 +183,7 @@ def encode_row(name: str, state: JobState) -> bytes:
 def _decode_row(row: bytes) -> tuple[str, JobState]:
     """Ignore further parts and values, which a later version may add. Raises one of JSON_ERRORS."""
     name, *parts = json.loads(to_text(row[:ROW_BYTES_MAX]))
-    if not _NAME.fullmatch(name):
+    if not is_service_name(name):  # `once` names have the same rule.
         raise ValueError(name)
     return name, JobState(*map(_decode_part, JobState(), parts))
 
