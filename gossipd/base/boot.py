@@ -17,6 +17,14 @@ def booted_at() -> float:
     return moment
 
 
+def is_written_since_boot(path: str) -> bool:
+    """Return True if a file was modified since the last boot. Raises OSError.
+
+    A time in the future is from an earlier boot too, of a machine whose clock has not been set yet.
+    """
+    return booted_at() < os.stat(path).st_mtime <= time.time()
+
+
 def suspended_s() -> float:
     """Return the total time for which this machine has been suspended since it booted."""
     return time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()

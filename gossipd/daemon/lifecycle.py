@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import trio
 
 EXIT_ENDED = 0  # The daemon was asked to end, by a signal or by `gossipctl leave`.
@@ -18,6 +20,8 @@ class Lifecycle:
         self.may_stop = trio.Event()  # This is set when the leave is complete, or if there is none.
         self.has_left = False  # This is True if a leave succeeded before the daemon stopped.
         self.exit_code = EXIT_ENDED
+        # Before the daemon ends because the machine shuts down, these get the `time.monotonic` at which that began.
+        self.shutdown_listeners: list[Callable[[float], None]] = []
 
     def stop(self, exit_code: int = EXIT_ENDED) -> None:
         """Stop immediately, without leaving the cluster. If the daemon is ending already, its exit status stays."""

@@ -11,7 +11,7 @@ from gossipd.core.commands import Leave
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.settings.reload import Reloader
 from gossipd.daemon.settings.settings import Settings
-from gossipd.daemon.system.machine_shutdown import stop_kind
+from gossipd.daemon.system.machine_shutdown import is_shutting_down, shutdown_began_at, stop_kind
 from gossipd.errors import CommandError
 from gossipd.model.members.stops import StopKind
 
@@ -38,7 +38,11 @@ def on_signal(engine: Engine, number: signal.Signals, leave: LeaveSection, retur
     if life.end_requested.is_set():
         log.warning("%s during shutdown: stopping at once", number.name)
         life.stop()
-    elif signal_means_leave(number, leave):
+        return
+    if is_shutting_down():
+        for listener in life.shutdown_listeners:
+            listener(shutdown_began_at())
+    if signal_means_leave(number, leave):
         kind = stop_kind() if returns else StopKind.NONE
         until = " until the next start" if returns else ""
         log.info("%s: leaving the cluster%s%s", number.name, until, f" stop={kind}" if kind else "")

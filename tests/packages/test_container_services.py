@@ -59,3 +59,62 @@ def test_the_guide_loses_no_request_in_three_redeploys_and_only_a_crash_sends_an
     status, text = web1.finish(f"cd /root; podman compose create && {ROLLOUT}")
     assert status == 1 and '- "web-data:/data"' in text, text
     web1.run("systemctl stop gossipd-containers@podman && test ! -e /run/gossipd-sources/podman.json")
+
+
+QUADLET = """[Container]
+Image=shop
+ContainerName={name}
+PublishPort=8080
+Label=gossipd.service={name}
+CgroupsMode=disabled
+{rest}
+"""
+AT_BOOT = "[Install]\nWantedBy=multi-user.target"
+SLOW_STOP = """[Unit]
+After=gossipd.service
+[Service]
+RemainAfterExit=yes
+ExecStop=sleep 4
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def test_only_the_containers_that_a_boot_has_lost_send_an_alert(boot, installed):
+    web1, lb = boot("web1", "lb", layers=installed)
+
+    def wait_for(**states):
+        def listed():
+            with lb.client() as client:
+                return {one.name: one.reason or one.state for one in client.services()}
+
+        wait_until(lambda: listed() == states, listed, WITHIN_S)
+
+    lb.write("/etc/gossipd/alerts.toml", ALERTS)
+    lb.run(web1.run("gossipctl invite").strip().splitlines()[-1])
+    podman.set_up(web1)
+    podman.build(web1, "0")
+    for name, rest in {"back": AT_BOOT, "lost": "", "retired": ""}.items():
+        web1.write(f"/etc/containers/systemd/{name}.container", QUADLET.format(name=name, rest=rest))
+    # With this unit, the shutdown has removed Quadlet's containers before it stops the daemon.
+    web1.write("/etc/systemd/system/slow.service", SLOW_STOP)
+    web1.run("systemctl daemon-reload; systemctl enable --now slow gossipd-containers@podman")
+    web1.run("systemctl start back lost retired; podman --remote run -d --rm -p 8080 -l gossipd.service=plain shop")
+    wait_for(back="up", lost="up", retired="up", plain="up")
+    web1.run("systemctl stop retired")
+    wait_for(back="up", lost="up", plain="up")
+
+    web1.output("systemctl reboot")
+    wait_until(web1.awaits_boot, "web1 shuts down", 2 * WITHIN_S)
+    assert all(name in lb.output("gossipctl status") for name in ("back", "lost", "plain"))
+    web1.boot()
+    wait_for(back="up", lost="exited", plain="exited")
+    assert lb.wait("grep . /root/alerts", WITHIN_S + 30).startswith("Trouble: lost, plain are unavailable; web1: ")
+    assert "gossipctl reset-failed lost" in web1.output("gossipctl status")
+
+    assert web1.run("gossipctl reset-failed plain") == "reset: plain\n"
+    web1.power_fails()
+    web1.boot()
+    wait_for(back="up", lost="exited")
+    web1.run("systemctl start lost")
+    wait_for(back="up", lost="up")

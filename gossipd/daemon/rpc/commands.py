@@ -420,7 +420,7 @@ class Session(StreamingConnection):
         self._run(seq, self._backend.alerts.test, _result_body)
 
     def _reset_failed(self, seq: int, name: str) -> None:
-        """Handle `reset-failed`: end the troubles of failed `once` handlers, and reply with their names."""
+        """Handle `reset-failed`: end the troubles of `once` handlers and missing services, and reply with the names."""
 
         async def reset() -> dict[str, object]:
             return {"Names": await self._backend.reset_failed(name)}

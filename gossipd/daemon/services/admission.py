@@ -64,7 +64,8 @@ def admit(
     turns = {key: next(counters[one.name]) for key, one in wanted.items()}  # Services of equal rank take turns.
 
     def rank(one: Service) -> tuple[int, ...]:
-        return one.name not in names, one.key not in announced, _shared_part(one) not in unchanged, turns[one.key]
+        novelty = one.name not in names, one.key not in announced, _shared_part(one) not in unchanged
+        return one.is_missing, *novelty, turns[one.key]
 
     queue = sorted(wanted.values(), key=rank)[:TRIED_MAX]
     fitting = 0

@@ -2,6 +2,7 @@
 
 A record next to the snapshot has what a restart would lose: the last valid list of each invalid file, and the names of
 the services that have come from lists. With those, a damaged tags file is restored from the snapshot without them.
+It also has the state of `MissingServices`.
 """
 
 from __future__ import annotations
@@ -9,12 +10,14 @@ from __future__ import annotations
 import json
 import logging
 import os
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from shlex import quote
 
 import trio
 
+from gossipd.base.boot import is_written_since_boot
 from gossipd.base.text import format_duration, printable
 from gossipd.config.schema import Config
 from gossipd.config.service_lists import read_list
@@ -23,19 +26,22 @@ from gossipd.config.source import TEXT_BYTES_MAX
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import Fault, Faults
 from gossipd.daemon.services.admission import Admission, admit
+from gossipd.daemon.services.missing import MissingServices, advice_for_missing
 from gossipd.daemon.services.source_files import FILES_MAX, SourceFile, scan
 from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
 from gossipd.daemon.state.write_faults import write_fault
 from gossipd.daemon.system.threads import in_thread
 from gossipd.model.health.advice import Advice, advise, command
 from gossipd.model.health.troubles import TroubleCause, first_few
-from gossipd.model.services.tags import SERVICE_PREFIX, announced_instances, instance_id
+from gossipd.model.json_values import JSON_ERRORS
+from gossipd.model.services.tags import SERVICE_PREFIX, announced_instances, announcements, instance_id
 
 RECORD_SUFFIX = ".sources"  # The record's path is that of the snapshot, with this suffix.
 POLL_S = 0.2
 SLOW_POLL_S = 1.0  # This applies while the directory is empty, or the cluster has used up its budget of updates.
 SCAN_TIME_MAX_S = 10.0
 SAVE_RETRY_S = 1.0
+SAVE_WAIT_S = 2.0  # A dismissal or a stop waits this long for the disk.
 NAMES_MAX = 256  # The record has this many of the most recent names.
 
 log = logging.getLogger("gossipd.services")
@@ -48,13 +54,24 @@ class Sources:
         """Read the record and the directory. This blocks."""
         self.directory = config.sources.directory or os.environ.get("GOSSIPD_SOURCES", "")
         self._record_path = snapshot_path and snapshot_path + RECORD_SUFFIX
-        self.names, kept = self._read_record()
-        self._saved = self._record(kept)
-        self._scan = scan(self.directory, kept, now)
+        self.missing = MissingServices()
+        self.names: list[str] = []
+        self._saved = self._record({})
+        self._scan = scan(self.directory, self._read_record(self._has_booted(snapshot_path)), now)
         self._admission = Admission(config, [], [])
         self._tags: Mapping[str, str] = {}  # Those of the last admission.
         self._reported: list[Fault] = []
         self._changed = trio.Event()
+        self._written = trio.Event()
+
+    def _has_booted(self, snapshot_path: str) -> bool:
+        """Return True if the machine has booted since the last run. In a container, only an empty directory tells."""
+        try:
+            return not is_written_since_boot(snapshot_path) or not os.listdir(self.directory)
+        except FileNotFoundError:
+            return True
+        except OSError:
+            return False
 
     def _listed(self) -> list[Service]:
         return [service for file in self._scan.files.values() for service in file.content.services]
@@ -63,8 +80,15 @@ class Sources:
         """Return `config` with the listed services that fit beside `tags`. Those that are `published` go first."""
         self._tags = tags
         announced = {one.key for one in announced_instances(published)}
-        self._admission = admit(config, tags, self._listed(), announced, self._admission.config.services)
-        added = [one.name for one in self._admission.config.services[len(config.services) :]]
+        listed = self._listed()
+        if self.directory:
+            present = [one.name for one in (*config.services, *listed)]
+            present += (said.service for said in announcements(tags))
+            listed += self.missing.instances(present, time.monotonic())
+        self._admission = admit(config, tags, listed, announced, self._admission.config.services)
+        admitted = self._admission.config.services[len(config.services) :]
+        self.missing.expect(admitted)
+        added = [one.name for one in admitted]
         earlier = [name for name in self.names if SERVICE_PREFIX + name not in tags]
         self.names = [*dict.fromkeys(added + earlier)][:NAMES_MAX] if set(added) - set(earlier) else earlier
         self._changed.set()
@@ -88,7 +112,7 @@ class Sources:
     # Troubles
 
     def report(self, faults: Faults, now: float) -> None:
-        current = [*self._file_faults(now), *self.refusals()]
+        current = [*self._file_faults(now), *self.refusals(), *self._unannounced_missing()]
         for fault in set(self._reported).difference(current):
             faults.clear(fault)
         for fault in current:
@@ -111,30 +135,39 @@ class Sources:
 
     def refusals(self) -> Iterator[Fault]:
         """Yield the faults about listed services that are not announced."""
-        if services := self._admission.clashing:
+        if services := [one for one in self._admission.clashing if not one.is_missing]:
             reason = f"cannot announce {_named(services)}: this node's settings or tags have a service of that name"
             yield _fault(reason, advise("rename or remove one of the two"))
-        if services := self._admission.without_room:
+        if services := [one for one in self._admission.without_room if not one.is_missing]:
             reason = f"cannot announce {_named(services)}: this node's tags or labels have no more room"
             yield _fault(
                 reason, advise("shorten names, or remove services or tags; see:", command("man gossipd-limits"))
             )
 
+    def _unannounced_missing(self) -> Iterator[Fault]:
+        """Yield a fault about the missing services for which the tags have no room, and which cause no outage."""
+        if names := [one.name for one in (*self._admission.clashing, *self._admission.without_room) if one.is_missing]:
+            yield _fault(f"not listed since the boot: {first_few(names)}", advice_for_missing(names[0]))
+
     # The record
 
     def _record(self, files: Mapping[str, SourceFile]) -> dict[str, object]:
         kept = {path: file.document for path, file in files.items() if file.error and file.document}
-        return {"names": self.names, "kept": kept}
+        return {"names": self.names, "kept": kept, **self.missing.record()}
 
-    def _read_record(self) -> tuple[list[str], dict[str, SourceFile]]:
+    def _read_record(self, has_booted: bool) -> dict[str, SourceFile]:
+        """Restore the state from the record, and return the last valid lists of the files that were invalid."""
         try:
             if data := read_small_file(self._record_path, FILES_MAX * TEXT_BYTES_MAX):
                 record = json.loads(data)
                 kept = {path: SourceFile(read_list(one), one, "not read") for path, one in record["kept"].items()}
-                return [*map(str, record["names"])], kept
-        except (OSError, ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
+                self.names = [*map(str, record["names"])]
+                self.missing.restore(record, has_booted)
+                self._saved = record
+                return kept
+        except (OSError, *JSON_ERRORS) as error:
             log.warning("%s: ignored: %s", self._record_path, error)
-        return [], {}
+        return {}
 
     async def save_changes(self, faults: Faults) -> None:
         """Keep the record current, until cancelled."""
@@ -148,9 +181,17 @@ class Sources:
             try:
                 await in_thread(self._write_record, record)
                 self._saved = record
+                self._written.set()
+                self._written = trio.Event()
             except OSError as error:
                 faults.report(self, write_fault(self._record_path, error))
                 await trio.sleep(SAVE_RETRY_S)
+
+    async def wait_until_saved(self) -> None:
+        """Wait for at most SAVE_WAIT_S until the record is current. A failure to write it is a trouble already."""
+        with trio.move_on_after(SAVE_WAIT_S):
+            while self.directory and self._record_path and self._record(self._scan.files) != self._saved:
+                await self._written.wait()
 
     def _write_record(self, record: object) -> None:
         replace_file(self._record_path, json.dumps(record).encode(), FILE_MODE)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import os
-import time
+import logging
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gossipd.base.boot import booted_at
+from gossipd.base.boot import is_written_since_boot
 from gossipd.config.schema import Config
 from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.tags import decode_tags
@@ -25,6 +24,8 @@ from gossipd.model.services.tags import with_states_from
 
 if TYPE_CHECKING:
     from gossipd.daemon.services.checker import Checker
+
+log = logging.getLogger("gossipd.services")
 
 
 class CheckSupervisor:
@@ -49,6 +50,13 @@ class CheckSupervisor:
             self._tasks.start_loop(self._sources.follow, engine, self.update)
             self._tasks.start_loop(self._sources.save_changes, engine.faults)
             engine.faults.add_poll(lambda: self._sources.report(engine.faults, engine.clock()))
+            engine.life.shutdown_listeners.append(self._note_shutdown)
+
+    def _note_shutdown(self, began_at: float) -> None:
+        """Announce the services that the shutdown has removed, so that the members can report their outage."""
+        self._sources.missing.note_shutdown(began_at)
+        with self._engine.guard:
+            self.update()
 
     def update(self) -> list[str]:
         """Announce the current services and `once` handlers, and check the former. Return why any are left out."""
@@ -65,6 +73,14 @@ class CheckSupervisor:
             self._has_started = True
             self._tasks.start_loop(self._run)
         return [fault.reason for fault in self._sources.refusals()]
+
+    async def dismiss(self, name: str) -> list[str]:
+        """Stop announcing the missing service with this name, or all if it is "". Return their names."""
+        if names := self._sources.missing.dismiss(name):
+            log.info("missing services dismissed names=%s", ",".join(names))
+            self.update()
+            await self._sources.wait_until_saved()
+        return names
 
     def explanations(self) -> Mapping[str, Explanation]:
         """Return what the checks have found about each instance that is down, by ID."""
@@ -92,6 +108,6 @@ def initial_managed_tags(config: Config, name: str, restored: RestoredState | No
     managed = config.managed_tags()
     if restored and config.services and not restored.is_from_other_node(name):
         with suppress(OSError):
-            if booted_at() < os.stat(path).st_mtime <= time.time():
+            if is_written_since_boot(path):
                 return with_states_from(managed, decode_tags(restored.tags.get(name, b"")))
     return managed

@@ -1,26 +1,27 @@
 """Finds out whether systemd stops only the daemon, or reboots or powers off the machine.
 
 The daemon cannot ask: its user needs D-Bus for that, which may be missing or already stopped. The unit therefore saves
-the output of `systemctl list-jobs` before it sends the signal, in the file that GOSSIPD_JOBS names.
+the output of `systemctl list-jobs` before it sends the signal, in the file that GOSSIPD_JOBS names. It appends
+when timers.target was stopped, which a shutdown does at once because no unit is ordered after it.
 """
 
 from __future__ import annotations
 
 import os
+import re
+import time
 from pathlib import Path
 
 from gossipd.model.members.stops import StopKind
 
 # The last one is the script of docs/deploys.md, which stops the daemon a few seconds before it reboots.
 _REBOOT_UNITS = {b"reboot.target", b"kexec.target", b"soft-reboot.target", b"gossipd-reboot.service"}
+SHUTDOWN_AGE_MAX_S = 300.0  # An earlier stop of timers.target had another cause.
 
 
 def stop_kind() -> StopKind:
     """Return the kind of the stop that has begun, or NONE if the signal has not come from the unit."""
-    try:
-        lines = Path(os.environ["GOSSIPD_JOBS"]).read_bytes().splitlines()
-    except (KeyError, OSError):
-        return StopKind.NONE
+    lines = _read_jobs().splitlines()
     jobs = [words for line in lines if len(words := line.split()) == 4]  # The ID, the unit, the type and the state.
     starting = {unit for _, unit, job_type, _ in jobs if job_type == b"start"}
     if starting & _REBOOT_UNITS:
@@ -28,3 +29,23 @@ def stop_kind() -> StopKind:
     if b"shutdown.target" in starting:
         return StopKind.POWEROFF
     return StopKind.DAEMON if jobs else StopKind.NONE  # A valid list has at least the daemon's own job.
+
+
+def is_shutting_down() -> bool:
+    """Return True if the daemon is being stopped for a reboot or a poweroff."""
+    return stop_kind() in (StopKind.REBOOT, StopKind.POWEROFF)
+
+
+def shutdown_began_at() -> float:
+    """Return the `time.monotonic` at which the shutdown began, or the present if that is unknown."""
+    now = time.monotonic()
+    match = re.search(rb"(?m)^ActiveExitTimestampMonotonic=([1-9]\d{0,19})$", _read_jobs())
+    began_at = int(match[1]) / 1e6 if match else now
+    return began_at if now - SHUTDOWN_AGE_MAX_S <= began_at <= now else now
+
+
+def _read_jobs() -> bytes:
+    try:
+        return Path(os.environ["GOSSIPD_JOBS"]).read_bytes()
+    except (KeyError, OSError):
+        return b""

@@ -21,6 +21,7 @@ class Machine:
     tags: dict[str, str] = field(default_factory=dict)
     is_healthy: bool = True  # The state of its instance on port 80.
     second: str = ""  # An instance on port 81 is "steady", or fails "together" with the first.
+    is_listed: bool = True  # Only a service that is not healthy is removed from its list.
     service_failures: int = 0
     changed_at: float = -inf  # When its tags or its service last changed.
     status: str = "alive"  # Or "failed" or "left".

@@ -42,7 +42,7 @@ def service_tag(machine: Machine) -> dict[str, str]:
         "steady": ("80:::80,81", "81:::80/refused,81"),
         "together": ("80:::80,81", "80:down:refused:80/refused,81/refused"),
     }[machine.second]
-    return {f"service:{machine.service}": up if machine.is_healthy else down}
+    return {f"service:{machine.service}": up if machine.is_healthy else down} if machine.is_listed else {}
 
 
 class Promises:
