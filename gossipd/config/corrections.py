@@ -32,7 +32,7 @@ _FOREIGN_KEYS = {
         "ca cafile cacert": "did you mean tls_verify?",
         "scheme tls ssl tlsservername": 'write a whole URL, as in http = "https://shop.example/health"',
         "tcp tcpsocket": "without http and run, the check is a TCP connection to port",
-        "address host": "a service always has this node's advertised address",
+        "host hostname ip": "did you mean address?",
         "check checks healthcheck livenessprobe readinessprobe startupprobe": (
             "write the keys of the check, such as http or run, directly under [[service]]"
         ),

@@ -18,7 +18,7 @@ from gossipd.config.value_types import (
     Boolean,
     Choice,
     Filters,
-    InstanceAddress,
+    InstanceHost,
     Integer,
     InterfaceText,
     Key,
@@ -487,10 +487,11 @@ SERVICE_SETTINGS: dict[str, Setting] = {
         "This key is required.",
     ),
     "address": Setting(
-        InstanceAddress(),
+        InstanceHost(),
         "",
-        "The IP address at which the instance is checked and announced, such as that of a managed database. If "
-        "empty, it is this node's advertised address.",
+        "The IP address or host name at which the instance is checked and announced, such as that of a managed "
+        "database. This node resolves a name every 5 seconds, and announces up to 4 of its addresses. If empty, it is "
+        "this node's advertised address.",
     ),
     "tags": Setting(
         ListOf(

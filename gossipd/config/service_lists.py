@@ -1,6 +1,7 @@
 """The format of the JSON files in `sources.directory`, each of which is one program's whole list of services.
 
-A list is less trusted than the settings, so it has no key that names a command, a user, a unit or a file.
+A list is less trusted than the settings, so it has no key that names a command, a user, a unit or a file, and
+it cannot make the daemon resolve host names.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from gossipd.base.text import printable
 from gossipd.config.daemon_settings import SERVICE_SETTINGS
 from gossipd.config.services import Service
 from gossipd.config.source import did_you_mean
-from gossipd.config.value_types import Choice, ListOf, Seconds, Text, ValueType
+from gossipd.config.value_types import Choice, InstanceAddress, ListOf, Seconds, Text, ValueType
 from gossipd.core.services.labels import LABELS_BYTES_MAX, ServiceLabels, encode_labels
 from gossipd.model.services.tags import EXITED, HELD, STARTING, UNHEALTHY
 
@@ -21,9 +22,10 @@ PROBLEMS_MAX = 20  # Further problems in one file are only counted.
 TEXT_LENGTH_MAX = 400  # A problem or an origin is cut to this length.
 
 _REASONS = {"starting": STARTING, "stopped": HELD, "unhealthy": UNHEALTHY, "exited": EXITED}
-_SHARED_KEYS = "name", "port", "address", "tags", "labels", "meta", "http", "interval", "timeout", "fall", "rise"
+_SHARED_KEYS = "name", "port", "tags", "labels", "meta", "http", "interval", "timeout", "fall", "rise"
 INSTANCE_KEYS: dict[str, ValueType] = {
     **{key: SERVICE_SETTINGS[key].value_type for key in _SHARED_KEYS},
+    "address": InstanceAddress(),
     "held": Choice(*_REASONS),
     "origin": Text(),
 }

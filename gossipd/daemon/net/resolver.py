@@ -16,6 +16,7 @@ from gossipd.daemon.tasks import open_tasks
 
 LOOKUP_TIMEOUT_S = 10.0  # This limit applies to all names of one join together.
 ADDRESSES_OF_NAME_MAX = 32  # A name may have several A and AAAA records. Each of them is joined separately.
+SILENT_NAME_SERVICE = "the name service does not respond"
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +37,7 @@ class LookupFailure:
     @property
     def description(self) -> str:
         """A short explanation for people, which does not repeat the name."""
-        return "the name service does not respond" if self.timed_out else self.error[:PEER_TEXT_MAX]
+        return SILENT_NAME_SERVICE if self.timed_out else self.error[:PEER_TEXT_MAX]
 
 
 Resolved = list[Address] | LookupFailure
@@ -78,10 +79,14 @@ async def resolve(text: str, default_port: int) -> Resolved:
         validate_host(host)  # getaddrinfo would read 010.0.0.1 as octal.
         answers = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError as error:
-        is_unknown = error.errno in (None, socket.EAI_NONAME, socket.EAI_NODATA)
-        return LookupFailure(text, "no such host" if is_unknown else str(error.strerror), host)
+        return LookupFailure(text, describe_lookup_error(error), host)
     except ValueError:  # The text is not a valid host name.
         return LookupFailure(text, "no such host", host)
     except RuntimeError as error:  # The process cannot start another thread.
         return LookupFailure(text, str(error), host)
     return list(dict.fromkeys(from_sockaddr(name) for _, _, _, _, name in answers[:ADDRESSES_OF_NAME_MAX]))
+
+
+def describe_lookup_error(error: OSError) -> str:
+    is_unknown = error.errno in (None, socket.EAI_NONAME, socket.EAI_NODATA)
+    return "no such host" if is_unknown else str(error.strerror)

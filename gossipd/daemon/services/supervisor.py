@@ -16,6 +16,7 @@ from gossipd.core.services.troubles import Explanation
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.launch.launcher import Launcher
 from gossipd.daemon.net.sockets import Connect
+from gossipd.daemon.services.host_names import HostNames
 from gossipd.daemon.services.sources import Sources
 from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.system.threads import import_in_thread
@@ -40,6 +41,7 @@ class CheckSupervisor:
         self._connect = connect
         self._launcher = launcher
         self._tasks = tasks
+        self._host_names = HostNames(engine, tasks, self.update)
         self._has_started = False
         self._checker: Checker | None = None
 
@@ -62,7 +64,8 @@ class CheckSupervisor:
         """Announce the current services and `once` handlers, and check the former. Return why any are left out."""
         host = self._engine.node.host
         local_node = host.local_node
-        config = self._sources.added_to(self._settings.config, local_node.tags, local_node.published_tags)
+        config = self._host_names.resolved(self._settings.config)
+        config = self._sources.added_to(config, local_node.tags, local_node.published_tags)
         managed = config.managed_tags()
         if with_states_from(managed, local_node.managed_tags) != local_node.managed_tags:
             host.blobs.pin(config.labels_blob())

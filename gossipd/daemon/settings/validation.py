@@ -47,7 +47,7 @@ def services_without_room(config: Config, tags: Mapping[str, str]) -> str:
     if not 0 <= fitting < total:
         return ""
     ids = {one.key: one.id for one in announced_instances(config.managed_tags())}
-    rest = first_few([ids[service.key] for service in config.services[fitting:]], NAMED_MAX)
+    rest = first_few([ids.get(service.key, service.name) for service in config.services[fitting:]], NAMED_MAX)
     return f"this node's tags have room for {fitting} of {total} services, and none for {rest}"
 
 

@@ -115,7 +115,22 @@ def test_a_name_is_unique_across_files(read):
         (WEB + 'address = "::1"\n' + WEB + 'address = "[0::1]"', "needs another port or address"),
         *(
             (WEB + f'address = "{text}"', "service.address: expected the IP address")
-            for text in ("db.example.com", "10.0.0.9:5432", "0.0.0.0", "::", "fe80::1%eth0", "224.0.0.1", "10.0.0.0/8")
+            for text in ("db.example:80", "10.0.0.9:5432", "0.0.0.0", "::", "fe80::1%eth0", "224.0.0.1", "10.0.0.0/8")
+        ),
+        *(
+            (WEB + f'address = "{text}"', "service.address: expected the IP address or host name")
+            for text in (
+                "10.9",
+                "010.0.0.1",
+                "0x7f",
+                "10.0.0.256",
+                "-x",
+                "a..b",
+                "a b",
+                "https://db",
+                "a." * 128,
+                "$(id)",
+            )
         ),
         ('[[handler]]\nrun = "x"\nonce = "alert"', 'once: needs the key "on"'),
         (
@@ -208,3 +223,9 @@ def test_the_documented_numbers_of_services_fit(read, count, name, tags):
     config = read(f'node.tags.x = "{"x" * 45}"\n' + "".join(tables))
     (warning,) = room_warnings(config, config.serf_config().tags)
     assert warning.endswith(f"{name}{count - 1:02}")
+
+
+@pytest.mark.parametrize("name", ["db", "1db.example", "Shop-1.c9x_a.eu-west-1.rds.example.", " db.example "])
+def test_an_address_may_be_a_host_name(read, name):
+    config = read(WEB + f'address = "{name}"\n' + WEB + 'address = "other.example"')
+    assert config.host_names == [name.strip().lower(), "other.example"]

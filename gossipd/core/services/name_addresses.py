@@ -1,0 +1,59 @@
+"""Decides which addresses of a host name are announced, so that a failover is followed and a rotation is not.
+
+Some names return another part of a large pool each time. Following them would cost the cluster an update per lookup.
+One change of the answer looks the same in both cases, and a former primary may still pass its check, so only the number
+of recent changes tells them apart:
+
+* Normally, an address is dropped as soon as an answer lacks it.
+* After ROTATION_CHANGES changes within ROTATION_S, the name *rotates*. An address then stays for ROTATION_S after the
+  last answer that had it, unless its check fails. Such addresses are replaced at most once in REPLACE_PAUSE_S, because
+  the whole pool may be down.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Collection, Iterable
+from math import inf
+
+ADDRESSES_MAX = 4  # An IPv6 address takes a tenth of a member's tags.
+ROTATION_CHANGES = 8
+ROTATION_S = 600.0
+REPLACE_PAUSE_S = 60.0
+
+
+class NameAddresses:
+    """`addresses` are those to announce, the oldest first. Until the first answer, they are the `inherited` ones."""
+
+    def __init__(self, inherited: Iterable[str]) -> None:
+        self._seen_at = dict.fromkeys(inherited, -inf)
+        self.answer: frozenset[str] = frozenset()
+        self._changed_at: deque[float] = deque([-inf] * ROTATION_CHANGES, ROTATION_CHANGES)
+        self._replaced_at = -inf
+
+    @property
+    def addresses(self) -> list[str]:
+        return [*self._seen_at]
+
+    def is_rotating(self, now: float) -> bool:
+        return now < self._changed_at[0] + ROTATION_S
+
+    def record(self, answer: Collection[str], failing: Collection[str], now: float) -> None:
+        """Take an answer into account, which is not empty. The checks of the `failing` addresses do not pass."""
+        if self.answer and self.answer != frozenset(answer):
+            self._changed_at.append(now)
+        self.answer = frozenset(answer)
+        absent = [host for host in self._seen_at if host not in answer]
+        if self.is_rotating(now):
+            dead = [host for host in absent if host in failing and now >= self._replaced_at + REPLACE_PAUSE_S]
+            if dead:
+                self._replaced_at = now
+            absent = [host for host in absent if host in dead or now >= self._seen_at[host] + ROTATION_S]
+        kept = {host: at for host, at in self._seen_at.items() if host not in absent}
+        # With sorted addresses, members that get the same answer make the same choice.
+        self._seen_at = dict([*(kept | dict.fromkeys(sorted(answer), now)).items()][:ADDRESSES_MAX])
+
+    def disown(self, hosts: Collection[str]) -> None:
+        """Drop the inherited addresses that have turned out to belong to another name."""
+        if not self.answer:
+            self._seen_at = {host: at for host, at in self._seen_at.items() if host not in hosts}
