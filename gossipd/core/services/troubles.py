@@ -7,6 +7,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from gossipd.core.serf.tags import has_full_drain
+from gossipd.core.services.outside import fails_outside, is_outside, reached_from, server_advice
 from gossipd.core.swim.table import Member
 from gossipd.model.health.advice import Advice, advise, command, shell_word
 from gossipd.model.health.troubles import Reason, Trouble, TroubleCause, first_few
@@ -63,7 +64,7 @@ def service_troubles(
     ]
     groups.sort(key=lambda group: _BY_IMPORTANCE.index(group.cause))
     shown = groups if len(groups) <= TROUBLES_MAX else groups[: TROUBLES_MAX - len(_BY_IMPORTANCE)]
-    troubles = [_trouble(group, own_name, explanations, min(map(since, group.instances))) for group in shown]
+    troubles = [_trouble(catalog, group, own_name, explanations, min(map(since, group.instances))) for group in shown]
     for cause in _BY_IMPORTANCE:
         if rest := [one for group in groups[len(shown) :] if group.cause is cause for one in group.instances]:
             troubles.append(_summary(cause, rest, min(map(since, rest))))
@@ -81,27 +82,42 @@ def _groups(
     causes = {ServiceState.DOWN: TroubleCause.SERVICE, ServiceState.DRAINED: TroubleCause.DRAINED}
     if is_outage and ServiceState.UP not in states:
         causes[min(states, key=_STATES_OF_OUTAGES.index)] = TroubleCause.OUTAGE
-    groups: dict[tuple[str, ServiceState, str, bool, bool], _Group] = {}
+    groups: dict[object, _Group] = {}
     for instance in instances:
         is_drained_and_gone = instance.state is ServiceState.DRAINED and instance.member.status == "failed"
         cause = causes.get(instance.state)
         if cause is TroubleCause.OUTAGE or (cause and not is_drained_and_gone):
             is_explained = instance.member.name == own_name and instance.id in explained
             is_separate = is_explained and instance.state is ServiceState.DOWN
-            key = instance.id, instance.state, instance.reason, is_separate, has_left(instance)
+            key = instance.id, instance.state, instance.reason, is_separate, has_left(instance), _is_outside(instance)
             groups.setdefault(key, _Group(cause, [])).instances.append(instance)
     yield from groups.values()
 
 
-def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanation], since: float) -> Trouble:
+def _trouble(
+    catalog: Catalog[Member], group: _Group, own_name: str, explanations: Mapping[str, Explanation], since: float
+) -> Trouble:
     """Put a group into words."""
     first = group.instances[0]
     members = _member_names(group.instances)
     is_here = members == (own_name,)
     reason, advice = _describe(first, is_here, explanations)
     public, _ = _describe(first, is_here, {})
+    public_advice: Advice = ()
+    if fails_outside(first):
+        reached = reached_from(catalog, first)
+        public_advice = server_advice(first, bool(reached))
+        if reached:
+            ending = Reason(f"; {first_few(reached)} can reach it")
+            reason, public = (
+                _failed_check(first, is_here, explanations) + ending,
+                _failed_check(first, is_here, {}) + ending,
+            )
+        if reached or not is_here:
+            advice = public_advice
+    is_unchecked = group.cause is TroubleCause.OUTAGE and any(map(_is_unchecked, group.instances))
     if group.cause is TroubleCause.OUTAGE:
-        ending = _NONE_KNOWN_UP if has_left(first) and first.used else _NONE_UP
+        ending = _NONE_KNOWN_UP if is_unchecked else _NONE_UP
         reason += ending
         public += ending
     return Trouble(
@@ -115,8 +131,21 @@ def _trouble(group: _Group, own_name: str, explanations: Mapping[str, Explanatio
         services=(first.service,),
         place=first.suffix,
         is_planned=_is_planned(*group),
+        unchecked=is_unchecked,
         public_reason="" if public == reason else public.singular,
+        public_advice=public_advice,
     )
+
+
+def _is_outside(instance: Instance[Member]) -> bool:
+    return is_outside(instance.host, instance.member)
+
+
+def _is_unchecked(instance: Instance[Member]) -> bool:
+    """Return True if an instance may well work, but its member no longer checks it."""
+    if has_left(instance):
+        return instance.used
+    return instance.state is ServiceState.FAILED and _is_outside(instance)
 
 
 def _member_names(instances: list[SimilarInstances[Member]]) -> tuple[str, ...]:
@@ -142,7 +171,8 @@ def _describe(
     run_there = "run:" if is_here else f"on {shell_word(instance.member.name)}, run:"
     if has_left(instance):
         name = shell_word(instance.member.name)
-        reason = Reason(f"{service} is down: its member has left", f"{service} is down: these members have left")
+        state = f"{service} is {'not announced' if _is_outside(instance) else 'down'}"
+        reason = Reason(f"{state}: its member has left", f"{state}: these members have left")
         remedy = f"start {name} again"
         if instance.used:
             reason = Reason(f"{service} still gets traffic, but gossipd is stopped")
@@ -152,7 +182,8 @@ def _describe(
         which = "" if has_full_drain(instance.member.meta) else f" {service}"
         return Reason(f"{service} is drained"), advise(run_there, command(f"gossipctl undrain{which}"))
     if instance.member.status == "failed":
-        reason = Reason(f"{service} is down: its member has failed", f"{service} is down: these members have failed")
+        state = f"{service} is {'not checked' if _is_unchecked(instance) else 'down'}"
+        reason = Reason(f"{state}: its member has failed", f"{state}: these members have failed")
         return reason, advise("run:", command(f"gossipctl services {service}"))
     if is_here and instance.id in explanations:
         text, advice = explanations[instance.id]
@@ -161,6 +192,12 @@ def _describe(
         line = f"gossipctl services {service}; gossipctl tags list" if is_here else "gossipctl status"
         advice = advise(run_there, command(line))
     return Reason(f"{instance.id} is down: {text}" if text else f"{instance.id} is down"), advice
+
+
+def _failed_check(instance: Instance[Member], is_here: bool, explanations: Mapping[str, Explanation]) -> Reason:
+    is_explained = is_here and instance.id in explanations
+    text = explanations[instance.id].text if is_explained else describe_reason(instance.reason)
+    return Reason(f"{instance.id} fails its check: {text}")
 
 
 def _summary(cause: TroubleCause, instances: list[SimilarInstances[Member]], since: float) -> Trouble:

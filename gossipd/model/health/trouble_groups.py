@@ -51,6 +51,8 @@ class TroubleLike(Protocol):
     def advice_parts(self) -> Sequence[tuple[str, bool]]: ...
     @property
     def advice_member(self) -> str: ...
+    @property
+    def unchecked(self) -> bool: ...
 
 
 class MemberLike(Protocol):
@@ -90,11 +92,13 @@ class TroubleGroup(NamedTuple, Generic[T]):
 
     def describe_outages(self, names_max: int | None = None) -> str:
         """Return a sentence that names up to `names_max` of the `services_down`, or "" if there are none."""
-        names = self.services_down
-        if not names:
-            return ""
-        subject = "1 service is" if len(names) == 1 else f"{len(names)} services are"
-        return f"{subject} down as a result: {first_few(names, names_max or len(names))}"
+        unchecked = unchecked_services(self.outages)
+        clauses = []
+        for is_unchecked, state in (False, "down"), (True, "not checked"):
+            if names := [name for name in self.services_down if (name in unchecked) == is_unchecked]:
+                subject = "1 service is" if len(names) == 1 else f"{len(names)} services are"
+                clauses.append(f"{subject} {state} as a result: {first_few(names, names_max or len(names))}")
+        return "; ".join(clauses)
 
     def own_reasons(self) -> list[str]:
         """Return "WHO: REASON" for each trouble, if they say more than the group's. Silent members' do not."""
@@ -124,6 +128,11 @@ def by_importance(troubles: Iterable[T]) -> list[T]:
 def concerns_only(trouble: TroubleLike, names: Set[str]) -> bool:
     """Return True if a trouble would end if these members were gone."""
     return bool(trouble.members) and names >= set(trouble.members) and not traits_of(trouble.cause).outlasts_members
+
+
+def unchecked_services(troubles: Iterable[TroubleLike]) -> set[str]:
+    """Return the services that have an outage although they may well work."""
+    return {name for trouble in troubles if trouble.unchecked for name in trouble.services}
 
 
 def count_troubles(troubles: Iterable[TroubleLike]) -> int:
@@ -272,6 +281,8 @@ def _describe(troubles: Sequence[TroubleLike], member_count: int, is_incident: b
         reason = _common_reason(typical)
     else:
         reason = typical.plural_reason if member_count > len(typical.members) else typical.reason
+    if traits_of(typical.cause).concerns_service:  # Members would otherwise send the reader to each other.
+        typical = next((trouble for trouble in troubles if not trouble.advice_member), typical)
     names_one_of_several = bool(typical.advice_member) and member_count > 1
     if names_one_of_several or any(trouble.advice_parts != typical.advice_parts for trouble in troubles):
         return typical.cause, reason, as_example(typical.advice_parts)

@@ -187,9 +187,11 @@ class Trouble:
     place: str = ""  # The place of the affected instance, if it is in a list.
     job: str = ""  # The job to which the trouble belongs. Its member is then only where that last ran.
     is_planned: bool = False  # The trouble is an outage that only drains and leaves have caused.
+    unchecked: bool = False  # It is an outage in which the service may well work, but nothing checks it any more.
     # This is set if the reason or the advice may have a secret. Only this machine's administrators then see them,
     # and everyone else gets the trouble `without_secrets`.
     public_reason: str = ""
+    public_advice: Advice = ()  # If this is set, it goes with `public_reason`, and names the trouble's one member.
 
     @property
     def advice(self) -> str:
@@ -200,6 +202,8 @@ class Trouble:
         """Return the trouble with its `public_reason`, if it has one, and with `advice` on how to get the details."""
         if not self.public_reason:
             return self
+        if self.public_advice:
+            advice, advice_member = self.public_advice, self.members[0]
         return replace(
             self, reason=self.public_reason, plural_reason="", advice_parts=advice, advice_member=advice_member
         )

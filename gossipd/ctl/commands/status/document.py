@@ -40,6 +40,7 @@ def trouble_json(trouble: Trouble) -> dict[str, object]:
         "reason": trouble.reason,
         "advice": trouble.advice,
         "planned": trouble.planned,
+        "unchecked": trouble.unchecked,
         "job": trouble.job,
     }
 

@@ -19,7 +19,7 @@ from gossipd.ctl.text.output import BOLD, colored, colors_wanted
 from gossipd.ctl.text.wrapping import rows_needed, wrap
 from gossipd.model.health.advice import Advice, AdvicePart, advice_text, advise
 from gossipd.model.health.incidents import LENGTH_MAX_S
-from gossipd.model.health.trouble_groups import TroubleGroup, group_troubles
+from gossipd.model.health.trouble_groups import TroubleGroup, group_troubles, unchecked_services
 from gossipd.model.health.troubles import THIS_MACHINE, TroubleCause, first_few
 from gossipd.model.ranges import name_order
 
@@ -57,8 +57,11 @@ def headline(report: HealthReport) -> str:
         states.append(f"{len(health.failed)} failed")
     elif count := report.trouble_count:
         states.append("still starting" if report.is_starting and count == 1 else pluralize(count, "trouble"))
-    if services := report.services_down:
+    unchecked = unchecked_services(health.troubles)
+    if services := report.services_down - unchecked:
         states.append(f"{pluralize(len(services), 'service')} down")
+    if unchecked:
+        states.append(f"{pluralize(len(unchecked), 'service')} not checked")
     if report.members_needed:
         states.append(f"{report.members_needed} more needed")
     if not states and any(trouble.cause == TroubleCause.UNREACHED_SEED for trouble in health.troubles):

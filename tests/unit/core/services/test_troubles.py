@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from gossipd.core.services.troubles import TROUBLES_MAX, Explanation, service_troubles
-from gossipd.model.health.advice import advise, command
+from gossipd.model.health.advice import advice_text, advise, command
+from gossipd.model.health.trouble_groups import group_troubles
 from tests.support.members import build_member
 from tests.unit.model.services.test_catalog import DOWN, DRAINED, UP, catalog_of, member
 
@@ -126,3 +127,55 @@ def test_an_outage_is_planned_if_only_drains_and_leaves_have_caused_it(members, 
     catalog = catalog_of(*(member(number, *state) for number, state in enumerate(members, 2)))
     found = service_troubles(catalog, "m1", {}, lambda _: 1.0, sees_cluster=True)
     assert [(one.members, one.is_planned, one.advice_parts[-1].text) for one in found] == expected
+
+
+def checker(number, reason="", status="alive", host="10.9.9.9"):
+    return member(number, f"0:down:{reason}:80@{host}/{reason}" if reason else f"0:::80@{host}", status)
+
+
+def found_by_m1(*members, explanations=None):
+    return service_troubles(catalog_of(*members), "m1", explanations or {}, lambda _: 1.0, sees_cluster=True)
+
+
+def test_an_outside_service_whose_members_fail_is_not_checked_and_not_known_to_be_down():
+    [trouble] = found_by_m1(checker(2, status="failed"), checker(3, status="failed"))
+    assert trouble.reason == "web is not checked: these members have failed; no instance is known to be up"
+    assert (trouble.cause, trouble.unchecked) == ("outage", True)
+    neighbours = {
+        "80": False,
+        "80:::80,80@10.9.9.9": True,
+        "80:::80,80@10.9.9.9/refused": False,
+        "0:::80@127.0.0.1": False,
+        "0:drained::80@10.9.9.9": False,
+    }
+    assert {value: found_by_m1(member(2, value, "failed"))[0].unchecked for value in neighbours} == neighbours
+    assert [one.unchecked for one in found_by_m1(member(2, UP, "failed"), checker(3, status="failed"))] == [False, True]
+    [trouble] = found_by_m1(checker(2, status="left"))
+    assert (trouble.reason, trouble.unchecked) == (
+        "web is not announced: its member has left; no instance is up",
+        False,
+    )
+
+
+def test_the_members_that_reach_the_same_server_are_named():
+    others = checker(4), checker(3), checker(5, status="failed"), checker(6, host="10.9.9.8"), member(7, UP)
+    assert troubles(checker(2, "timeout"), *others) == [
+        (
+            "service",
+            ("m2",),
+            "web@10.9.9.9:80 fails its check: the check timed out; m3, m4 can reach it",
+            "check the route and the firewalls between m2 and 10.9.9.9",
+        )
+    ]
+    for same in (checker(2, "exited"), checker(3)), (checker(2, "refused", host="--1"), checker(3, host="--1")):
+        assert "can reach it" not in troubles(*same)[0][2]
+
+
+def test_every_member_and_the_mail_advise_to_check_the_server():
+    explanations = {"web@10.9.9.9:80": Explanation("refused (secret)", advise("check its port"))}
+    own, other = found = found_by_m1(checker(1, "refused"), checker(2, "refused"), explanations=explanations)
+    public = own.without_secrets(advise("see the details"))
+    assert other.advice == "check the server at 10.9.9.9, and that m2 may connect to it"
+    assert public.advice == other.advice.replace("m2", "m1") and "secret" not in public.reason
+    [group] = group_troubles(found, [], 2.0)
+    assert [*map(advice_text, group.advice)] == ["for example, check its port"]

@@ -47,6 +47,7 @@ from gossipd.model.health.troubles import Trouble
                 "Reason": "fails",
                 "Services": ("web",),
                 "Since": 1.0,
+                "Unchecked": False,
             },
         ),
     ],

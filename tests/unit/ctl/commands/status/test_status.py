@@ -95,6 +95,7 @@ def test_the_status_as_json_has_the_values_of_the_daemon(ctl, daemon):
         "reason": "gossipd is not running",
         "advice": "on web2, run: systemctl start gossipd",
         "planned": False,
+        "unchecked": False,
         "job": "",
     }
     assert groups[0] == {

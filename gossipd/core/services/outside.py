@@ -1,0 +1,38 @@
+"""Tells an instance at another address from the members that check it. Their failure says nothing about it."""
+
+from __future__ import annotations
+
+from gossipd.core.addresses import is_loopback
+from gossipd.core.swim.table import Member
+from gossipd.model.health.advice import Advice, advise, command, shell_word
+from gossipd.model.services.catalog import Catalog, Instance
+from gossipd.model.services.tags import NETWORK, REFUSED, TIMEOUT, ServiceState, is_failed_check
+
+
+def is_outside(host: str, member: Member) -> bool:
+    """Return True if an instance that `member` announces at `host` need not run on that member's machine."""
+    return bool(host) and (not is_loopback(host) or is_loopback(member.address[0]))
+
+
+def fails_outside(instance: Instance[Member]) -> bool:
+    return is_outside(instance.host, instance.member) and is_failed_check(instance.reason)
+
+
+def reached_from(catalog: Catalog[Member], instance: Instance[Member]) -> list[str]:
+    """Return the live members whose check of the same server passes, sorted."""
+    return sorted(
+        name
+        for name, said in catalog.live(instance.service, ServiceState.UP).items()
+        if any(one.place == instance.suffix and one.state is ServiceState.UP for one in said.listed)
+    )
+
+
+def server_advice(instance: Instance[Member], is_reached: bool) -> Advice:
+    """Return the advice for an instance that `fails_outside`. It is the same on all members, and has no secret."""
+    name, host = shell_word(instance.member.name), instance.host
+    if instance.reason not in (REFUSED, TIMEOUT, NETWORK):
+        what = f"compare the check on {name} with theirs" if is_reached else f"check the server at {host}"
+        return advise(f"{what}; for the last result, on {name}, run:", command("sudo gossipctl status"))
+    if is_reached:
+        return advise(f"check the route and the firewalls between {name} and {host}")
+    return advise(f"check the server at {host}, and that {name} may connect to it")
