@@ -90,11 +90,12 @@ def cause_suffix(value_type: ValueType, value: object) -> str:
     return f"; {defect}" if defect else ""
 
 
-def value_warning(setting: Setting, value: object) -> str:
-    """Return a warning if a valid value from a TOML file probably means something other than intended, or else ""."""
+def value_warning(setting: Setting, value: object, *, is_json: bool = False) -> str:
+    """Return a warning if a valid value in TOML or JSON probably means something other than intended, or else ""."""
     items = value.values() if isinstance(value, dict) else value if isinstance(value, list) else [value]
     if any(isinstance(item, str) and "\b" in item for item in items):
-        return r"\b in double quotes is a backspace; to keep the backslash, use single quotes"
+        remedy = "double it" if is_json else "use single quotes"
+        return rf"\b in double quotes is a backspace; to keep the backslash, {remedy}"
     return milliseconds_warning(setting, value)
 
 

@@ -6,11 +6,13 @@ it cannot make the daemon resolve host names.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from gossipd.base.text import printable
+from gossipd.config.corrections import value_warning
 from gossipd.config.daemon_settings import SERVICE_SETTINGS
+from gossipd.config.service_rules import Finding, check_findings
 from gossipd.config.services import Service
 from gossipd.config.source import did_you_mean
 from gossipd.config.value_types import Choice, InstanceAddress, ListOf, Seconds, Text, ValueType
@@ -47,6 +49,7 @@ class ServiceList(NamedTuple):
     services: tuple[Service, ...] = ()
     problems: tuple[str, ...] = ()
     stale_after_s: float | None = None  # The writer promises to touch its file this often.
+    findings: tuple[tuple[Service, Finding], ...] = ()  # What the settings would warn of in single instances.
 
 
 def read_list(document: object) -> ServiceList:
@@ -62,7 +65,17 @@ def read_list(document: object) -> ServiceList:
     shown = [*map(_shortened, problems[:PROBLEMS_MAX])]
     if len(problems) > len(shown):
         shown.append(f"only {len(shown)} of {len(problems)} problems are shown")
-    return ServiceList(tuple(services), tuple(shown), values.get("stale_after"))
+    pairs = zip(services, values["services"], strict=True)
+    findings = tuple((service, finding) for service, table in pairs for finding in _findings(service, table))
+    return ServiceList(tuple(services), tuple(shown), values.get("stale_after"), findings)
+
+
+def _findings(service: Service, table: Mapping[str, object]) -> Iterator[Finding]:
+    given = {key: value for key, value in table.items() if key in SERVICE_SETTINGS and value is not None}
+    for key, value in given.items():
+        if warning := value_warning(SERVICE_SETTINGS[key], value, is_json=True):
+            yield Finding(key, warning)
+    yield from check_findings(service, given)
 
 
 def read_instance(table: object) -> Service:

@@ -9,11 +9,12 @@ from __future__ import annotations
 import json
 import signal
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from datetime import datetime
 from typing import NamedTuple
 
 from gossipd.config.service_lists import INSTANCES_MAX, TEXT_LENGTH_MAX, read_instance
+from gossipd.config.service_rules import InstanceComparison
 from gossipd.config.source import TEXT_BYTES_MAX
 from gossipd.containers.engine import ERROR_KEY, MALFORMED, Json, health_of, is_running
 from gossipd.containers.labels import Labels
@@ -36,8 +37,13 @@ class _Container(NamedTuple):
         return str(self.item.get("held", ""))
 
 
-def listing(containers: Iterable[Json], earlier: Iterable[Json]) -> tuple[list[Json], list[str]]:
-    """Return the services and the problems for the details of all containers. `earlier` has the previous services."""
+def listing(
+    containers: Iterable[Json], earlier: Iterable[Json], lasting: Callable[[list[str]], list[str]] = list
+) -> tuple[list[Json], list[str]]:
+    """Return the services and the problems for the details of all containers. `earlier` has the previous services.
+
+    `lasting` gets the problems that a redeploy causes too, and returns those that have outlasted one.
+    """
     former = {item.get("origin"): item for item in earlier}
     by_service: dict[str, list[_Container]] = {}
     drained = {}
@@ -64,6 +70,7 @@ def listing(containers: Iterable[Json], earlier: Iterable[Json]) -> tuple[list[J
         if service not in by_service
     ]
     items = [item for name in sorted(by_service) for item in _items(by_service[name])]
+    problems += lasting([text for alike in by_service.values() for text in _differing_tags(alike)])
     excess = _excess(items, former)
     problems += [
         f"{count} of the containers of {name} are not announced: the list is full; see man gossipd-limits"
@@ -137,6 +144,17 @@ def _items(containers: list[_Container]) -> Iterator[Json]:
     for one in containers:
         if one is best or one.held not in ("starting", "exited") or one.failed_at >= replaced_until > 0:
             yield {key: value for key, value in one.item.items() if key not in _SHARED_KEYS} | shared
+
+
+def _differing_tags(containers: list[_Container]) -> Iterator[str]:
+    """Yield the problems that `_items` hides from the daemon. Labels are not compared, because they contain ports."""
+    if any(one.held == "starting" for one in containers):
+        return
+    comparison = InstanceComparison()
+    for one in containers:
+        if one.held != "exited":
+            findings = comparison.add(read_instance(one.item), str)
+            yield from (f"{one.item['origin']}: gossipd.tags: {text}" for key, text, _ in findings if key == "tags")
 
 
 def _time(text: str | None) -> float:

@@ -25,6 +25,7 @@ from gossipd.base.boot import booted_at
 from gossipd.base.paths import SERVICE_USER
 from gossipd.base.text import printable
 from gossipd.config.service_lists import PROBLEMS_MAX, read_list
+from gossipd.config.service_rules import REDEPLOY_S
 from gossipd.config.source import read_json
 from gossipd.containers.engine import WATCH_S, Engine, EngineError, Json
 from gossipd.containers.listing import listing
@@ -51,6 +52,7 @@ class Output:
         self._path = path
         self._services: list[Json] = []
         self._problems: list[str] = []
+        self._found_at: dict[str, float] = {}  # Since when each problem has existed that a redeploy may cause.
         self._written_at = -inf
         with suppress(OSError, ConfigError, ValueError):
             document = read_json(path)
@@ -61,13 +63,17 @@ class Output:
         """List the containers, and return True if the engine has answered. Raises OSError."""
         try:
             containers = engine.containers(changed, now, lambda: self.hold_ended(engine, now))
-            self._write(engine, *listing(containers, self._services), now)
+            self._write(engine, *listing(containers, self._services, partial(self._lasting, now)), now)
         except EngineError as error:
             self.hold_ended(engine, now)
             problem = f"cannot list the containers at {engine.path}: {error}; check the engine"
             self._write(engine, self._services, [problem], now)
             return False
         return True
+
+    def _lasting(self, now: float, problems: list[str]) -> list[str]:
+        self._found_at = {text: self._found_at.get(text, now) for text in problems}
+        return [text for text, at in self._found_at.items() if now >= at + REDEPLOY_S]
 
     def hold_ended(self, engine: Engine, now: float) -> None:
         """Take out the containers that have ended since the engine's last answer. Raises OSError."""

@@ -13,6 +13,8 @@ import os
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import replace
+from itertools import islice
 from shlex import quote
 
 import trio
@@ -20,12 +22,14 @@ import trio
 from gossipd.base.boot import is_written_since_boot
 from gossipd.base.text import format_duration, printable
 from gossipd.config.schema import Config
-from gossipd.config.service_lists import read_list
+from gossipd.config.service_lists import PROBLEMS_MAX, read_list
 from gossipd.config.services import Service
 from gossipd.config.source import TEXT_BYTES_MAX
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import Fault, Faults
 from gossipd.daemon.services.admission import Admission, admit
+from gossipd.daemon.services.foreign_hosts import foreign_host_warnings
+from gossipd.daemon.services.list_findings import LIST_ADVICE, list_findings
 from gossipd.daemon.services.missing import MissingServices, advice_for_missing
 from gossipd.daemon.services.source_files import FILES_MAX, SourceFile, scan
 from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
@@ -58,7 +62,9 @@ class Sources:
         self.names: list[str] = []
         self._saved = self._record({})
         self._scan = scan(self.directory, self._read_record(self._has_booted(snapshot_path)), now)
+        self._findings = list_findings(self._scan.files)
         self._admission = Admission(config, [], [])
+        self._admitted: tuple[Service, ...] = ()
         self._tags: Mapping[str, str] = {}  # Those of the last admission.
         self._reported: list[Fault] = []
         self._changed = trio.Event()
@@ -86,9 +92,9 @@ class Sources:
             present += (said.service for said in announcements(tags))
             listed += self.missing.instances(present, time.monotonic())
         self._admission = admit(config, tags, listed, announced, self._admission.config.services)
-        admitted = self._admission.config.services[len(config.services) :]
-        self.missing.expect(admitted)
-        added = [one.name for one in admitted]
+        self._admitted = self._admission.config.services[len(config.services) :]
+        self.missing.expect(self._admitted)
+        added = [one.name for one in self._admitted]
         earlier = [name for name in self.names if SERVICE_PREFIX + name not in tags]
         self.names = [*dict.fromkeys(added + earlier)][:NAMES_MAX] if set(added) - set(earlier) else earlier
         self._changed.set()
@@ -105,6 +111,7 @@ class Sources:
             with engine.faults.unless_finished(hangs, SCAN_TIME_MAX_S), suppress(OSError):  # if no thread can start
                 self._scan = await in_thread(scan, self.directory, previous.files, engine.clock())
             if self._scan != previous:
+                self._findings = list_findings(self._scan.files)
                 self._changed.set()
             if self._listed() != listed or (self.names or listed) and engine.node.host.local_node.tags != self._tags:
                 apply()
@@ -112,12 +119,18 @@ class Sources:
     # Troubles
 
     def report(self, faults: Faults, now: float) -> None:
-        current = [*self._file_faults(now), *self.refusals(), *self._unannounced_missing()]
+        found = [*self._file_faults(now), *self.refusals(), *self._unannounced_missing(), *self._foreign_hosts()]
+        current = dict.fromkeys(found, 0.0) | self._findings
         for fault in set(self._reported).difference(current):
             faults.clear(fault)
-        for fault in current:
-            faults.report(fault, fault)
-        self._reported = current
+        for fault, after_s in current.items():
+            faults.report(fault, fault, after_s=after_s)
+        self._reported = [*current]
+
+    def _foreign_hosts(self) -> Iterator[Fault]:
+        """Yield the one warning that depends on the machine's addresses, which may change while the lists do not."""
+        warnings = foreign_host_warnings(replace(self._admission.config, services=self._admitted))
+        return (_fault(text, LIST_ADVICE) for text in islice(warnings, PROBLEMS_MAX))
 
     def _file_faults(self, now: float) -> Iterator[Fault]:
         if self._scan.error:

@@ -14,7 +14,7 @@ SERVICE = '[[service]]\nname = "web"\nport = 80\n'
 @pytest.fixture
 def read(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("gossipd.daemon.settings.warnings.own_hosts", lambda: {"192.0.2.1", "2001:db8::1"})
+    monkeypatch.setattr("gossipd.daemon.services.foreign_hosts.own_hosts", lambda: {"192.0.2.1", "2001:db8::1"})
 
     def read(text, flags=""):
         (tmp_path / "file").write_text(text)

@@ -9,8 +9,9 @@ from gossipd.config.daemon_settings import CHECK_COUNT_MAX, UNIT_BYTES_MAX
 from gossipd.config.loader import handlers_in, load
 from gossipd.config.services import Service
 from gossipd.core.services.labels import LABELS_BYTES_MAX, decode_labels
+from gossipd.daemon.services.foreign_hosts import foreign_host_warnings
 from gossipd.daemon.settings.validation import validate
-from gossipd.daemon.settings.warnings import foreign_host_warnings, readable_key_warnings, room_warnings
+from gossipd.daemon.settings.warnings import readable_key_warnings, room_warnings
 from gossipd.errors import ConfigError
 
 WEB = '[[service]]\nname = "web"\nport = 80\n'

@@ -14,6 +14,7 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.config.service_lists import PROBLEMS_MAX
+from gossipd.config.service_rules import REDEPLOY_S
 from gossipd.containers import engine, main
 from gossipd.containers.engine import OWNERS_MAX, REINSPECT_S, RESPONSE_BYTES_MAX, Engine
 from gossipd.containers.main import REFRESH_S, Output
@@ -377,3 +378,16 @@ def test_a_daemon_follows_a_container_through_restarts_a_crash_and_its_removal(h
     wait_until(lambda: tag() is None, "the service is gone")
     program.send_signal(signal.SIGINT)
     assert (program.wait(30), host.file.exists()) == (0, False)
+
+
+def test_containers_with_different_tags_are_a_problem_once_they_have_outlasted_a_redeploy(host):
+    def update(now, tags, **state):
+        second = container("web-2", {"gossipd.tags": tags}, {80: 32769}, created=2, **state)
+        host.docker.containers = {"web-1": container(labels={"gossipd.tags": "a,b"}), "web-2": second}
+        return host.update(now, ["web-1", "web-2"])[1]
+
+    for quiet in {"tags": "b,a"}, {"tags": "c", "Status": "exited"}, {"tags": "c", "Health": {"Status": "starting"}}:
+        assert update(0, **quiet) == update(100, **quiet) == []
+    assert update(200, "c") == update(199 + REDEPLOY_S, "c") == []
+    [problem] = update(200 + REDEPLOY_S, "c")
+    assert problem.startswith("container web-2: gossipd.tags: differs")

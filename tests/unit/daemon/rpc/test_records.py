@@ -55,7 +55,8 @@ from gossipd.model.health.troubles import Trouble
 )
 def test_every_field_is_sent_under_its_key_in_a_fixed_order(value, expected):
     assert list(struct(value).items()) == list(expected.items())
-    assert len(fields(value)) == len(expected.keys() - {"Advice"})  # That key repeats AdviceParts as text.
+    sent = [field for field in fields(value) if field.name != "public_advice"]  # It replaces the advice if needed.
+    assert len(sent) == len(expected.keys() - {"Advice"})  # That key repeats AdviceParts as text.
 
 
 def test_the_plural_reason_of_a_trouble_is_never_empty():
