@@ -11,8 +11,6 @@ from typing import NamedTuple
 from gossipd.config.services import Service
 from gossipd.model.services.tags import EXITED
 
-REDEPLOY_S = 30.0  # Listed instances may disagree for this long, because a redeploy runs the old beside the new.
-
 
 class Finding(NamedTuple):
     key: str

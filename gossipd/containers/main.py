@@ -25,7 +25,6 @@ from gossipd.base.boot import booted_at
 from gossipd.base.paths import SERVICE_USER
 from gossipd.base.text import printable
 from gossipd.config.service_lists import PROBLEMS_MAX, read_list
-from gossipd.config.service_rules import REDEPLOY_S
 from gossipd.config.source import read_json
 from gossipd.containers.engine import WATCH_S, Engine, EngineError, Json
 from gossipd.containers.listing import listing
@@ -40,6 +39,7 @@ SETTLE_S = 0.3  # An engine's answers may lag behind its events, so it is asked 
 PAUSE_S = 0.05  # Events that arrive within this time cause one request.
 REFRESH_S = 15.0  # An unchanged file is written this often, which shows the daemon that this program works.
 STALE_AFTER = "1m"
+ROLLOUT_S = 150.0  # Old and new containers may disagree for this long. compose-rollout gives up after 120 s.
 EVENTS_MAX = 1000  # While this many events wait, no further ones are read.
 FILE_MODE = 0o640  # Labels may contain password hashes.
 PUBLIC_MODE = 0o644
@@ -73,7 +73,7 @@ class Output:
 
     def _lasting(self, now: float, problems: list[str]) -> list[str]:
         self._found_at = {text: self._found_at.get(text, now) for text in problems}
-        return [text for text, at in self._found_at.items() if now >= at + REDEPLOY_S]
+        return [text for text, at in self._found_at.items() if now >= at + ROLLOUT_S]
 
     def hold_ended(self, engine: Engine, now: float) -> None:
         """Take out the containers that have ended since the engine's last answer. Raises OSError."""

@@ -5,9 +5,9 @@ One change of the answer looks the same in both cases, and a former primary may 
 of recent changes tells them apart:
 
 * Normally, an address is dropped as soon as an answer lacks it.
-* After ROTATION_CHANGES changes within ROTATION_S, the name *rotates*. An address then stays for ROTATION_S after the
-  last answer that had it, unless its check fails. Such addresses are replaced at most once in REPLACE_PAUSE_S, because
-  the whole pool may be down.
+* After a series of ROTATION_CHANGES changes, the name *rotates*. A pause that is long for that series ends it.
+* While the name rotates, an address stays for HOLD_PAUSES such pauses after the last answer that had it, unless its
+  check fails. Failing addresses are replaced at most once in REPLACE_PAUSE_S, because the whole pool may be down.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ from math import inf
 
 ADDRESSES_MAX = 4  # An IPv6 address takes a tenth of a member's tags.
 ROTATION_CHANGES = 8
-ROTATION_S = 600.0
+PAUSE_MIN_S = 60.0
+PAUSE_MAX_S = 600.0
+HOLD_PAUSES = 10
 REPLACE_PAUSE_S = 60.0
 
 
@@ -28,27 +30,33 @@ class NameAddresses:
     def __init__(self, inherited: Iterable[str]) -> None:
         self._seen_at = dict.fromkeys(inherited, -inf)
         self.answer: frozenset[str] = frozenset()
-        self._changed_at: deque[float] = deque([-inf] * ROTATION_CHANGES, ROTATION_CHANGES)
+        self._changed_at: deque[float] = deque(maxlen=ROTATION_CHANGES)
         self._replaced_at = -inf
 
     @property
     def addresses(self) -> list[str]:
         return [*self._seen_at]
 
-    def is_rotating(self, now: float) -> bool:
-        return now < self._changed_at[0] + ROTATION_S
+    def _pause_s(self) -> float:
+        """Return the time without a change that ends the series: as long as a whole series takes at its rate."""
+        times = self._changed_at
+        gap_s = (times[-1] - times[0]) / (len(times) - 1) if len(times) > 1 else inf
+        return min(max(ROTATION_CHANGES * gap_s, PAUSE_MIN_S), PAUSE_MAX_S)
 
     def record(self, answer: Collection[str], failing: Collection[str], now: float) -> None:
         """Take an answer into account, which is not empty. The checks of the `failing` addresses do not pass."""
+        if self._changed_at and now >= self._changed_at[-1] + self._pause_s():
+            self._changed_at.clear()
         if self.answer and self.answer != frozenset(answer):
             self._changed_at.append(now)
         self.answer = frozenset(answer)
         absent = [host for host in self._seen_at if host not in answer]
-        if self.is_rotating(now):
+        if len(self._changed_at) == ROTATION_CHANGES:
+            hold_s = HOLD_PAUSES * self._pause_s()
             dead = [host for host in absent if host in failing and now >= self._replaced_at + REPLACE_PAUSE_S]
             if dead:
                 self._replaced_at = now
-            absent = [host for host in absent if host in dead or now >= self._seen_at[host] + ROTATION_S]
+            absent = [host for host in absent if host in dead or now >= self._seen_at[host] + hold_s]
         kept = {host: at for host, at in self._seen_at.items() if host not in absent}
         # With sorted addresses, members that get the same answer make the same choice.
         self._seen_at = dict([*(kept | dict.fromkeys(sorted(answer), now)).items()][:ADDRESSES_MAX])

@@ -6,12 +6,14 @@ from gossipd.core.addresses import is_loopback
 from gossipd.core.swim.table import Member
 from gossipd.model.health.advice import Advice, advise, command, shell_word
 from gossipd.model.services.catalog import Catalog, Instance
-from gossipd.model.services.tags import NETWORK, REFUSED, TIMEOUT, ServiceState, is_failed_check
+from gossipd.model.services.tags import CONNECTION_FAILURES, ServiceState, is_failed_check
 
 
 def is_outside(host: str, member: Member) -> bool:
     """Return True if an instance that `member` announces at `host` need not run on that member's machine."""
-    return bool(host) and (not is_loopback(host) or is_loopback(member.address[0]))
+    if host and is_loopback(host):
+        return is_loopback(member.address[0])  # All members are then on one machine, and can share a server there.
+    return host not in ("", member.address[0])
 
 
 def fails_outside(instance: Instance[Member]) -> bool:
@@ -30,7 +32,7 @@ def reached_from(catalog: Catalog[Member], instance: Instance[Member]) -> list[s
 def server_advice(instance: Instance[Member], is_reached: bool) -> Advice:
     """Return the advice for an instance that `fails_outside`. It is the same on all members, and has no secret."""
     name, host = shell_word(instance.member.name), instance.host
-    if instance.reason not in (REFUSED, TIMEOUT, NETWORK):
+    if instance.reason not in CONNECTION_FAILURES:
         what = f"compare the check on {name} with theirs" if is_reached else f"check the server at {host}"
         return advise(f"{what}; for the last result, on {name}, run:", command("sudo gossipctl status"))
     if is_reached:

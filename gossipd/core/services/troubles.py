@@ -12,7 +12,7 @@ from gossipd.core.swim.table import Member
 from gossipd.model.health.advice import Advice, advise, command, shell_word
 from gossipd.model.health.troubles import Reason, Trouble, TroubleCause, first_few
 from gossipd.model.services.catalog import Catalog, Instance, SimilarInstances
-from gossipd.model.services.tags import ServiceState, describe_reason
+from gossipd.model.services.tags import CONNECTION_FAILURES, ServiceState, describe_reason
 
 TROUBLES_MAX = 32
 """At most this many troubles concern services, because members can announce any number of services and reasons.
@@ -113,7 +113,7 @@ def _trouble(
                 _failed_check(first, is_here, explanations) + ending,
                 _failed_check(first, is_here, {}) + ending,
             )
-        if reached or not is_here:
+        if not is_here or (reached and first.reason in CONNECTION_FAILURES):
             advice = public_advice
     is_unchecked = group.cause is TroubleCause.OUTAGE and any(map(_is_unchecked, group.instances))
     if group.cause is TroubleCause.OUTAGE:
@@ -206,4 +206,6 @@ def _summary(cause: TroubleCause, instances: list[SimilarInstances[Member]], sin
     services = tuple(sorted({instance.service for instance in instances}))
     reason = f"{_SUMMARIES[cause]}: {first_few(services)}"
     advice = advise("run:", command("gossipctl services"))
-    return Trouble(cause, members, since, reason, advice, services=services, is_planned=_is_planned(cause, instances))
+    is_planned = _is_planned(cause, instances)
+    unchecked = cause is TroubleCause.OUTAGE and all(map(_is_unchecked, instances))
+    return Trouble(cause, members, since, reason, advice, services=services, is_planned=is_planned, unchecked=unchecked)

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 import trio
 
 from gossipd.config.schema import Config
+from gossipd.core.addresses import is_loopback
 from gossipd.core.services.name_addresses import NameAddresses
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import Fault
@@ -84,7 +85,7 @@ class HostNames:
         state = followed.state
         self._report_failure(name, followed)  # This shows only if the lookup hangs or fails.
         try:
-            answer = await in_thread(look_up, name, ":" in self._engine.node.address[0], state.addresses)
+            answer = await in_thread(look_up, name, self._engine.node.address[0], state.addresses)
         except OSError as error:
             await trio.lowlevel.checkpoint_if_cancelled()
             if followed.error != describe_lookup_error(error):
@@ -129,8 +130,8 @@ class HostNames:
         self._engine.faults.report(self, Fault(TroubleCause.CHECK, reason, advice, tuple(self._without_room)))
 
 
-def look_up(name: str, prefers_ipv6: bool, expected: Collection[str]) -> set[str]:
-    """Return the addresses of a name, in the preferred family if it has any. This blocks, and raises OSError.
+def look_up(name: str, own_host: str, expected: Collection[str]) -> set[str]:
+    """Return the addresses of a name, in the family of `own_host` if it has any. This blocks, and raises OSError.
 
     A name server may give a part of the addresses at a time, so it is asked again while an `expected` one is absent.
     """
@@ -147,6 +148,25 @@ def look_up(name: str, prefers_ipv6: bool, expected: Collection[str]) -> set[str
         found.update(filter(None, (instance_host(str(answer[4][0])) for answer in answers)))
         if found.issuperset(expected) or time.monotonic() >= deadline:
             break
+    if name.rstrip(".") != "localhost" and not is_loopback(own_host):  # Debian gives a machine's own name 127.0.1.1.
+        found = {host for host in found if not is_loopback(host)}
     if not found:
-        raise OSError(0, "it has no address that clients could use")
-    return {host for host in found if (":" in host) == prefers_ipv6} or found
+        raise OSError(0, "it has no address that other machines could use")
+    family = _family(own_host)
+    preferred = {host for host in found if _family(host) == family}
+    if not preferred and family in map(_family, expected):
+        _require_answer(name, family)
+    return preferred or found
+
+
+def _family(host: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in host else socket.AF_INET
+
+
+def _require_answer(name: str, family: socket.AddressFamily) -> None:
+    """Raise OSError if the query for one family fails, which a lookup hides if that for the other succeeds."""
+    try:
+        socket.getaddrinfo(name.encode(), None, family, type=socket.SOCK_STREAM)
+    except OSError as error:
+        if error.errno == socket.EAI_AGAIN:
+            raise

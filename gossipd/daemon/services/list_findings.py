@@ -8,7 +8,7 @@ from itertools import islice
 
 from gossipd.base.text import printable
 from gossipd.config.service_lists import PROBLEMS_MAX
-from gossipd.config.service_rules import REDEPLOY_S, Finding, InstanceComparison
+from gossipd.config.service_rules import Finding, InstanceComparison
 from gossipd.config.services import Service
 from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.services.source_files import SourceFile
@@ -16,6 +16,7 @@ from gossipd.model.health.advice import advise
 from gossipd.model.health.troubles import TroubleCause
 from gossipd.model.services.tags import EXITED, STARTING, instance_id
 
+REDEPLOY_S = 30.0  # Instances may disagree for this long, because a redeploy runs the old beside the new.
 LIST_ADVICE = advise("the list is in effect as it is; correct it, or what it is generated from")
 
 

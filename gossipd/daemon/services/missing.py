@@ -9,6 +9,7 @@ It is announced as exited, because version 0.3 would use an instance with any ot
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from math import inf
 from typing import Any, TypeVar
 
 from gossipd.config.service_lists import read_instance
@@ -28,7 +29,7 @@ class MissingServices:
         self._expected: dict[str, int] = {}  # These come from lists and are announced.
         self._missing: dict[str, int] = {}
         self._removed: dict[str, tuple[int, float]] = {}  # These also have the time of the removal.
-        self._is_shutting_down = False
+        self._shutdown_at = inf  # When the machine began to shut down.
 
     def restore(self, record: Mapping[str, Any], has_booted: bool) -> None:
         """Take over the result of `record`. Raises JSON_ERRORS."""
@@ -36,16 +37,18 @@ class MissingServices:
         self._missing = _most_recent(missing | expected if has_booted else missing)
 
     def record(self) -> dict[str, object]:
-        if self._is_shutting_down:  # A soft reboot does not look like a boot.
+        if self._shutdown_at < inf:  # A soft reboot does not look like a boot.
             return {"expected": {}, "missing": self._missing | self._expected}
         return {"expected": dict(self._expected), "missing": dict(self._missing)}
 
-    def instances(self, present: Iterable[str], now: float) -> list[Service]:
-        """Return an instance of each missing service. Lists, settings or tags have the names that are `present`."""
+    def instances(self, present: Iterable[str], changed_at: float) -> list[Service]:
+        """Return an instance of each missing service. Lists, settings or tags have the names that are `present`.
+
+        `changed_at` is when the lists last changed, on the clock of `time.monotonic`.
+        """
         names = set(present)
-        self._removed |= {name: (port, now) for name, port in self._expected.items() if name not in names}
-        if self._is_shutting_down:
-            self._missing |= {name: port for name, (port, _) in self._removed.items()}
+        self._removed |= {name: (port, changed_at) for name, port in self._expected.items() if name not in names}
+        self._missing |= {name: port for name, (port, at) in self._removed.items() if at >= self._shutdown_at}
         self._removed = _most_recent({name: one for name, one in self._removed.items() if name not in names})
         self._missing = _most_recent({name: port for name, port in self._missing.items() if name not in names})
         return [Service(name, port, held=EXITED, is_missing=True) for name, port in self._missing.items()]
@@ -56,8 +59,7 @@ class MissingServices:
 
     def note_shutdown(self, began_at: float) -> None:
         """Count the removals since `began_at`, and all further ones, as the work of the shutdown."""
-        self._is_shutting_down = True
-        self._removed = {name: (port, at) for name, (port, at) in self._removed.items() if at >= began_at}
+        self._shutdown_at = began_at
 
     def dismiss(self, name: str) -> list[str]:
         """End the missing service with this name, or all if it is "". Return their names."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Mapping
 from typing import NamedTuple
 
@@ -20,7 +21,7 @@ class SourceFile(NamedTuple):
     content: ServiceList = ServiceList()
     document: object = None  # The JSON from which `content` was read.
     error: str = ""
-    stamp: tuple[int, ...] = ()  # This changes with the file.
+    stamp: tuple[int, ...] = ()  # This changes with the file. It ends with the ctime in nanoseconds.
     changed_at: float = 0.0
 
 
@@ -43,6 +44,12 @@ def scan(directory: str, known: Mapping[str, SourceFile], now: float) -> Scan:
     if len(paths) > FILES_MAX:
         return Scan(files, f"{paths[FILES_MAX]}: is not read, because the directory has more than {FILES_MAX} lists")
     return Scan(files)
+
+
+def age_of_change_s(before: Scan, after: Scan) -> float:
+    """Return how long ago the last of the files in `after` was written, or 0 if one has vanished."""
+    stamps = [after.files[path].stamp if path in after.files else () for path in {*before.files, *after.files}]
+    return max(0.0, time.time() - max(stamp[-1] for stamp in stamps) / 1e9) if stamps and all(stamps) else 0.0
 
 
 def _refreshed(path: str, known: SourceFile, now: float) -> SourceFile:

@@ -31,7 +31,7 @@ from gossipd.daemon.services.admission import Admission, admit
 from gossipd.daemon.services.foreign_hosts import foreign_host_warnings
 from gossipd.daemon.services.list_findings import LIST_ADVICE, list_findings
 from gossipd.daemon.services.missing import MissingServices, advice_for_missing
-from gossipd.daemon.services.source_files import FILES_MAX, SourceFile, scan
+from gossipd.daemon.services.source_files import FILES_MAX, SourceFile, age_of_change_s, scan
 from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
 from gossipd.daemon.state.write_faults import write_fault
 from gossipd.daemon.system.threads import in_thread
@@ -62,6 +62,7 @@ class Sources:
         self.names: list[str] = []
         self._saved = self._record({})
         self._scan = scan(self.directory, self._read_record(self._has_booted(snapshot_path)), now)
+        self._changed_at = time.monotonic()  # When the lists last changed.
         self._findings = list_findings(self._scan.files)
         self._admission = Admission(config, [], [])
         self._admitted: tuple[Service, ...] = ()
@@ -90,7 +91,7 @@ class Sources:
         if self.directory:
             present = [one.name for one in (*config.services, *listed)]
             present += (said.service for said in announcements(tags))
-            listed += self.missing.instances(present, time.monotonic())
+            listed += self.missing.instances(present, self._changed_at)
         self._admission = admit(config, tags, listed, announced, self._admission.config.services)
         self._admitted = self._admission.config.services[len(config.services) :]
         self.missing.expect(self._admitted)
@@ -111,6 +112,7 @@ class Sources:
             with engine.faults.unless_finished(hangs, SCAN_TIME_MAX_S), suppress(OSError):  # if no thread can start
                 self._scan = await in_thread(scan, self.directory, previous.files, engine.clock())
             if self._scan != previous:
+                self._changed_at = time.monotonic() - min(age_of_change_s(previous, self._scan), SLOW_POLL_S)
                 self._findings = list_findings(self._scan.files)
                 self._changed.set()
             if self._listed() != listed or (self.names or listed) and engine.node.host.local_node.tags != self._tags:

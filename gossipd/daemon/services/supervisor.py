@@ -21,7 +21,7 @@ from gossipd.daemon.services.sources import Sources
 from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.system.threads import import_in_thread
 from gossipd.daemon.tasks import Tasks, open_tasks
-from gossipd.model.services.tags import with_states_from
+from gossipd.model.services.tags import announced_instances, service_tags, with_states_from
 
 if TYPE_CHECKING:
     from gossipd.daemon.services.checker import Checker
@@ -106,11 +106,13 @@ def initial_managed_tags(config: Config, name: str, restored: RestoredState | No
     """Return the tags for services and `once` handlers with which the node `name` starts.
 
     After a restart, a service keeps the state that it has in the snapshot at `path`, so that it does not drop out until
-    its first check. That state means nothing if the machine has booted since.
+    its first check. That state means nothing if the machine has booted since, or if a list holds the instance.
     """
     managed = config.managed_tags()
     if restored and config.services and not restored.is_from_other_node(name):
         with suppress(OSError):
             if is_written_since_boot(path):
-                return with_states_from(managed, decode_tags(restored.tags.get(name, b"")))
+                checked = {one.key for one in config.services if not one.held}
+                earlier = announced_instances(decode_tags(restored.tags.get(name, b"")))
+                return with_states_from(managed, service_tags(one for one in earlier if one.key in checked))
     return managed

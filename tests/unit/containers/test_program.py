@@ -14,10 +14,9 @@ from types import SimpleNamespace
 import pytest
 
 from gossipd.config.service_lists import PROBLEMS_MAX
-from gossipd.config.service_rules import REDEPLOY_S
 from gossipd.containers import engine, main
 from gossipd.containers.engine import OWNERS_MAX, REINSPECT_S, RESPONSE_BYTES_MAX, Engine
-from gossipd.containers.main import REFRESH_S, Output
+from gossipd.containers.main import REFRESH_S, ROLLOUT_S, Output
 from gossipd.files.permissions import ACL_ATTRIBUTE
 from tests.support.container_engine import PROGRAM, StandInEngine, container, sharing, unlabelled
 from tests.support.processes import Lab, wait_until
@@ -387,7 +386,7 @@ def test_containers_with_different_tags_are_a_problem_once_they_have_outlasted_a
         return host.update(now, ["web-1", "web-2"])[1]
 
     for quiet in {"tags": "b,a"}, {"tags": "c", "Status": "exited"}, {"tags": "c", "Health": {"Status": "starting"}}:
-        assert update(0, **quiet) == update(100, **quiet) == []
-    assert update(200, "c") == update(199 + REDEPLOY_S, "c") == []
-    [problem] = update(200 + REDEPLOY_S, "c")
+        assert update(0, **quiet) == update(ROLLOUT_S, **quiet) == []
+    assert update(200, "c") == update(199 + ROLLOUT_S, "c") == []
+    [problem] = update(200 + ROLLOUT_S, "c")
     assert problem.startswith("container web-2: gossipd.tags: differs")

@@ -146,6 +146,7 @@ def test_an_outside_service_whose_members_fail_is_not_checked_and_not_known_to_b
         "80:::80,80@10.9.9.9": True,
         "80:::80,80@10.9.9.9/refused": False,
         "0:::80@127.0.0.1": False,
+        f"0:::80@{member(2, UP).address[0]}": False,
         "0:drained::80@10.9.9.9": False,
     }
     assert {value: found_by_m1(member(2, value, "failed"))[0].unchecked for value in neighbours} == neighbours
@@ -179,3 +180,9 @@ def test_every_member_and_the_mail_advise_to_check_the_server():
     assert public.advice == other.advice.replace("m2", "m1") and "secret" not in public.reason
     [group] = group_troubles(found, [], 2.0)
     assert [*map(advice_text, group.advice)] == ["for example, check its port"]
+
+
+def test_a_member_whose_check_alone_fails_keeps_its_own_advice_unless_it_cannot_connect():
+    explanations = {"web@10.9.9.9:80": Explanation("failed", advise("own"))}
+    found = (found_by_m1(checker(1, reason), checker(2), explanations=explanations) for reason in ("tls", "timeout"))
+    assert [one.advice for [one] in found] == ["own", "check the route and the firewalls between m1 and 10.9.9.9"]

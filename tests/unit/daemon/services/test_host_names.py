@@ -17,9 +17,11 @@ from gossipd.config.services import Service
 from gossipd.core.commands import SetTags
 from gossipd.core.services.name_addresses import (
     ADDRESSES_MAX,
+    HOLD_PAUSES,
+    PAUSE_MAX_S,
+    PAUSE_MIN_S,
     REPLACE_PAUSE_S,
     ROTATION_CHANGES,
-    ROTATION_S,
     NameAddresses,
 )
 from gossipd.daemon.services import host_names, supervisor
@@ -51,7 +53,9 @@ def zone(monkeypatch):
     """Return the records by name: a list of addresses, or a function that returns one."""
     records = {}
 
-    def getaddrinfo(name, port, type):
+    def getaddrinfo(name, port, family=0, *, type):
+        if family:
+            raise socket.gaierror(records.get(family, socket.EAI_NODATA), "")
         if name.decode() not in records:
             raise socket.gaierror(socket.EAI_NONAME, "")
         record = records[name.decode()]
@@ -185,6 +189,7 @@ def cached(record, ttl_s):
         (lambda rng: lambda: rng.sample(POOL[:8], 2), ROTATION_CHANGES + ADDRESSES_MAX),
         (lambda rng: lambda: rng.sample(POOL, 1), ROTATION_CHANGES + ADDRESSES_MAX),
         (lambda rng: cached(cycle(3, 1), 5), ROTATION_CHANGES + ADDRESSES_MAX),
+        (lambda rng: cached(cycle(3, 1), 90), ROTATION_CHANGES + ADDRESSES_MAX),
         (lambda rng: cached(lambda: rng.sample(POOL[:8], 4), 30), ROTATION_CHANGES + ADDRESSES_MAX),
     ],
 )
@@ -192,9 +197,9 @@ def cached(record, ttl_s):
 async def test_rotating_answers_cause_no_endless_updates(zone, record, changes_max):
     zone["db.example"] = record(Random(1))
     async with a_host(Service("db", 5432, address="db.example", interval_s=30)) as host:
-        announced = await host.after(2 * ROTATION_S)
+        announced = await host.after(1800)
         assert set(announced.values()) == {""} and len(announced) <= ADDRESSES_MAX
-        assert 0 < len(host.changes[1:]) <= changes_max and host.updated_at < ROTATION_S
+        assert 0 < len(host.changes[1:]) <= changes_max and host.updated_at < 900
 
 
 @in_virtual_time
@@ -207,7 +212,7 @@ async def test_a_rotating_name_follows_a_failover_once_its_addresses_fail(zone):
 
 
 def test_a_rotating_name_replaces_addresses_that_fail_slowly_and_those_that_pass_more_slowly():
-    for failing, pause_s in (POOL, REPLACE_PAUSE_S), ((), ROTATION_S):
+    for failing, pause_s in (POOL, REPLACE_PAUSE_S), ((), HOLD_PAUSES * PAUSE_MIN_S):
         name = NameAddresses(())
         dropped_at = []
         for now in range(0, 1000, 5):
@@ -219,23 +224,42 @@ def test_a_rotating_name_replaces_addresses_that_fail_slowly_and_those_that_pass
             assert dropped_at[ROTATION_CHANGES] == first_held + pause_s
         else:
             assert first_held == last_free + pause_s
-        name.record([A], (), 1000)
-        name.record([B], (), 1000 + ROTATION_S)
-        assert name.addresses == [B]
+
+
+@pytest.mark.parametrize(("gap_s", "pause_s"), [(5, PAUSE_MIN_S), (30, ROTATION_CHANGES * 30), (300, PAUSE_MAX_S)])
+def test_a_rotation_ends_after_a_pause_that_depends_on_its_rate(gap_s, pause_s):
+    name = NameAddresses(())
+    for now in range(0, 21 * gap_s, gap_s):
+        name.record([B if now % (2 * gap_s) else A], (), now)
+    name.record([A], (), now + pause_s - 1)
+    assert set(name.addresses) == {A, B}
+    name.record([A], (), now + pause_s)
+    name.record([C], (), now + pause_s + 1)
+    assert name.addresses == [C]
 
 
 def test_a_lookup_prefers_the_family_of_the_member_and_skips_unusable_addresses(zone):
-    zone |= {"both": [A, IPV6[0], "::"], "one": [A, "fe80::1%eth0"], "none": ["0.0.0.0"]}
-    assert [look_up("both", False, ()), look_up("both", True, ()), look_up("one", True, ())] == [{A}, {IPV6[0]}, {A}]
-    with pytest.raises(OSError, match="no address that clients could use"):
-        look_up("none", False, ())
+    zone |= {"both": [A, IPV6[0], "::"], "one": [A, "fe80::1%eth0"], "none": ["0.0.0.0", "127.0.1.1"]}
+    assert [look_up("both", C, ()), look_up("both", IPV6[1], ()), look_up("one", IPV6[1], ())] == [{A}, {IPV6[0]}, {A}]
+    with pytest.raises(OSError, match="no address that other machines could use"):
+        look_up("none", C, ())
+    zone["localhost"] = zone["none"]
+    assert look_up("localhost", C, ()) == look_up("none", "127.0.0.1", ()) == {"127.0.1.1"}
+
+
+def test_a_lookup_changes_the_family_only_if_the_name_has_no_address_in_the_former_one(zone):
+    zone["db"] = IPV6[:1]
+    assert look_up("db", C, [A]) == {IPV6[0]}
+    zone[socket.AF_INET] = socket.EAI_AGAIN
+    with pytest.raises(socket.gaierror):
+        look_up("db", C, [A])
 
 
 def test_a_lookup_asks_again_for_an_absent_address_within_limits(zone, monkeypatch):
     zone["db"] = cycle(40, 1)
-    assert [len(look_up("db", False, expected)) for expected in ((), POOL[2:3], [A])] == [1, 2, QUERIES_MAX]
+    assert [len(look_up("db", C, expected)) for expected in ((), POOL[2:3], [A])] == [1, 2, QUERIES_MAX]
     monkeypatch.setattr(time, "monotonic", itertools.count(0, QUERIES_TIME_MAX_S / 2).__next__)
-    assert len(look_up("db", False, [A])) == 2
+    assert len(look_up("db", C, [A])) == 2
 
 
 def test_names_take_turns_in_full_tags_and_further_addresses_displace_no_listed_service():

@@ -9,7 +9,7 @@ import tomli_w
 import trio
 
 from gossipd.config.service_lists import PROBLEMS_MAX
-from gossipd.config.service_rules import REDEPLOY_S
+from gossipd.daemon.services.list_findings import REDEPLOY_S
 from gossipd.daemon.settings.warnings import read_settings
 from gossipd.errors import ConfigError
 from tests.support.virtual import in_virtual_time

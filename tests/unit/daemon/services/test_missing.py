@@ -9,11 +9,16 @@ import time
 import pytest
 import trio
 
+from gossipd.config.daemon_settings import SourcesSection
+from gossipd.config.schema import Config
 from gossipd.config.services import Service
 from gossipd.core.commands import SetTags
+from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.tags import encode_tags
 from gossipd.daemon.services import sources
 from gossipd.daemon.services.missing import MISSING_MAX, MissingServices
 from gossipd.daemon.services.sources import SAVE_WAIT_S
+from gossipd.daemon.services.supervisor import initial_managed_tags
 from gossipd.daemon.system.machine_shutdown import SHUTDOWN_AGE_MAX_S, shutdown_began_at
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.services.test_sources import WEB, a_host, no_threads  # noqa: F401
@@ -54,8 +59,7 @@ async def test_an_empty_directory_counts_as_a_boot(tmp_path):
     async with a_host(tmp_path) as host:
         await host.list(WEB)
     restart(tmp_path, boot=False)
-    config = host.settings.config
-    empty = type(config)(sources=type(config.sources)(str(tmp_path / "empty")))
+    empty = Config(sources=SourcesSection(str(tmp_path / "empty")))
     (tmp_path / "empty").mkdir()
     assert sources.Sources(empty, str(tmp_path / "snapshot"), 0.0).added_to(empty, {}, {}).services[0].is_missing
 
@@ -72,20 +76,42 @@ async def test_a_service_that_has_moved_into_the_settings_or_the_tags_is_not_mis
 
 
 @in_virtual_time
-async def test_only_the_removals_during_a_shutdown_are_missing_even_after_a_soft_reboot(tmp_path):
+async def test_only_the_removals_during_a_shutdown_are_missing_even_after_a_soft_reboot(tmp_path, monkeypatch):
+    wall = time.time
     later, kept = {"name": "later", "port": 80}, {"name": "kept", "port": 80}
     async with a_host(tmp_path) as host:
         await host.list(WEB, API, later, kept)
         await host.list(WEB, later, kept)
         began_at = time.monotonic()
+        monkeypatch.setattr(time, "time", lambda: 0.0)  # A file's time is coarser than this test.
         await host.list(later, kept)
         [listener] = host.engine.life.shutdown_listeners
         listener(began_at)
         assert host.engine.tags["service:web"] == GONE
         await host.list(kept)
+    monkeypatch.setattr(time, "time", wall)
     restart(tmp_path, boot=False)
     async with a_host(tmp_path) as host:
         assert await host.announced() == {"web": GONE, "later": GONE, "kept": GONE}
+
+
+@in_virtual_time
+async def test_a_removal_before_the_shutdown_counts_although_it_is_read_later(tmp_path, monkeypatch):
+    async with a_host(tmp_path) as host:
+        await host.list(WEB)
+        host.file.write_text('{"services": []}')
+        host.engine.life.shutdown_listeners[0](time.monotonic() + 0.2)
+        for clock in time.time, time.monotonic:
+            monkeypatch.setattr(time, clock.__name__, lambda clock=clock: clock() + 0.4)
+        assert (await host.announced(), host.sources.missing.record()) == ({}, {"expected": {}, "missing": {}})
+
+
+def test_a_missing_service_does_not_start_with_its_state_from_the_snapshot(tmp_path):
+    (tmp_path / "snapshot").touch()
+    config = Config(services=(Service("web", 80, held="exited", is_missing=True), Service("api", 81)))
+    restored = RestoredState(tags={"me": encode_tags({"service:web": "80", "service:api": "81"}, 4)})
+    tags = initial_managed_tags(config, "me", restored, str(tmp_path / "snapshot"))
+    assert tags == {"service:web": GONE, "service:api": "81"}
 
 
 @pytest.mark.parametrize(
