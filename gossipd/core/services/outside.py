@@ -9,15 +9,16 @@ from gossipd.model.services.catalog import Catalog, Instance
 from gossipd.model.services.tags import CONNECTION_FAILURES, ServiceState, is_failed_check
 
 
-def is_outside(host: str, member: Member) -> bool:
-    """Return True if an instance that `member` announces at `host` need not run on that member's machine."""
+def is_outside(instance: Instance[Member]) -> bool:
+    """Return True if an instance need not run on its member's machine."""
+    host, member = instance.host, instance.member
     if host and is_loopback(host):
         return is_loopback(member.address[0])  # All members are then on one machine, and can share a server there.
     return host not in ("", member.address[0])
 
 
 def fails_outside(instance: Instance[Member]) -> bool:
-    return is_outside(instance.host, instance.member) and is_failed_check(instance.reason)
+    return is_outside(instance) and is_failed_check(instance.reason)
 
 
 def reached_from(catalog: Catalog[Member], instance: Instance[Member]) -> list[str]:

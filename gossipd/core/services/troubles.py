@@ -89,7 +89,7 @@ def _groups(
         if cause is TroubleCause.OUTAGE or (cause and not is_drained_and_gone):
             is_explained = instance.member.name == own_name and instance.id in explained
             is_separate = is_explained and instance.state is ServiceState.DOWN
-            key = instance.id, instance.state, instance.reason, is_separate, has_left(instance), _is_outside(instance)
+            key = instance.id, instance.state, instance.reason, is_separate, has_left(instance), is_outside(instance)
             groups.setdefault(key, _Group(cause, [])).instances.append(instance)
     yield from groups.values()
 
@@ -101,20 +101,12 @@ def _trouble(
     first = group.instances[0]
     members = _member_names(group.instances)
     is_here = members == (own_name,)
-    reason, advice = _describe(first, is_here, explanations)
-    public, _ = _describe(first, is_here, {})
-    public_advice: Advice = ()
-    if fails_outside(first):
-        reached = reached_from(catalog, first)
-        public_advice = server_advice(first, bool(reached))
-        if reached:
-            ending = Reason(f"; {first_few(reached)} can reach it")
-            reason, public = (
-                _failed_check(first, is_here, explanations) + ending,
-                _failed_check(first, is_here, {}) + ending,
-            )
-        if not is_here or (reached and first.reason in CONNECTION_FAILURES):
-            advice = public_advice
+    reached = reached_from(catalog, first) if fails_outside(first) else []
+    reason, advice = _describe(first, is_here, explanations, reached)
+    public, _ = _describe(first, is_here, {}, reached)
+    public_advice = server_advice(first, bool(reached)) if fails_outside(first) else ()
+    if public_advice and (not is_here or (reached and first.reason in CONNECTION_FAILURES)):
+        advice = public_advice
     is_unchecked = group.cause is TroubleCause.OUTAGE and any(map(_is_unchecked, group.instances))
     if group.cause is TroubleCause.OUTAGE:
         ending = _NONE_KNOWN_UP if is_unchecked else _NONE_UP
@@ -137,15 +129,11 @@ def _trouble(
     )
 
 
-def _is_outside(instance: Instance[Member]) -> bool:
-    return is_outside(instance.host, instance.member)
-
-
 def _is_unchecked(instance: Instance[Member]) -> bool:
     """Return True if an instance may well work, but its member no longer checks it."""
     if has_left(instance):
         return instance.used
-    return instance.state is ServiceState.FAILED and _is_outside(instance)
+    return instance.state is ServiceState.FAILED and is_outside(instance)
 
 
 def _member_names(instances: list[SimilarInstances[Member]]) -> tuple[str, ...]:
@@ -164,14 +152,17 @@ def has_left(instance: Instance[Member]) -> bool:
 
 
 def _describe(
-    instance: Instance[Member], is_here: bool, explanations: Mapping[str, Explanation]
+    instance: Instance[Member], is_here: bool, explanations: Mapping[str, Explanation], reached: list[str]
 ) -> tuple[Reason, Advice]:
-    """Return the reason and the advice for an instance that is not up. `is_here` means that only this node has it."""
+    """Return the reason and the advice for an instance that is not up.
+
+    `is_here` means that only this node has it. The check of the same server passes on the members in `reached`.
+    """
     service = instance.service
     run_there = "run:" if is_here else f"on {shell_word(instance.member.name)}, run:"
     if has_left(instance):
         name = shell_word(instance.member.name)
-        state = f"{service} is {'not announced' if _is_outside(instance) else 'down'}"
+        state = f"{service} is {'not announced' if is_outside(instance) else 'down'}"
         reason = Reason(f"{state}: its member has left", f"{state}: these members have left")
         remedy = f"start {name} again"
         if instance.used:
@@ -191,13 +182,9 @@ def _describe(
         text = describe_reason(instance.reason)
         line = f"gossipctl services {service}; gossipctl tags list" if is_here else "gossipctl status"
         advice = advise(run_there, command(line))
+    if reached:
+        return Reason(f"{instance.id} fails its check: {text}; {first_few(reached)} can reach it"), advice
     return Reason(f"{instance.id} is down: {text}" if text else f"{instance.id} is down"), advice
-
-
-def _failed_check(instance: Instance[Member], is_here: bool, explanations: Mapping[str, Explanation]) -> Reason:
-    is_explained = is_here and instance.id in explanations
-    text = explanations[instance.id].text if is_explained else describe_reason(instance.reason)
-    return Reason(f"{instance.id} fails its check: {text}")
 
 
 def _summary(cause: TroubleCause, instances: list[SimilarInstances[Member]], since: float) -> Trouble:

@@ -11,9 +11,8 @@ from typing import NamedTuple
 
 from gossipd.config.schema import Config
 from gossipd.config.services import Service
-from gossipd.core.serf.tags import TAGS_SINCE, hidden_services, require_room
+from gossipd.core.serf.tags import TAGS_SINCE, has_room, hidden_services
 from gossipd.core.services.labels import LABELS_BYTES_MAX
-from gossipd.errors import CommandError
 from gossipd.model.services.tags import EXITED, SERVICE_PREFIX, TAGS_PREFIX
 
 TRIED_MAX = 100  # No tags have room for this many instances.
@@ -89,8 +88,4 @@ def _has_room(config: Config, tags: Mapping[str, str], visible: set[str]) -> boo
     if protocol < TAGS_SINCE or len(config.labels_blob()) > LABELS_BYTES_MAX:
         return False
     managed = config.managed_tags()
-    try:
-        require_room(tags, managed, protocol)
-    except CommandError:
-        return False
-    return not visible or visible.isdisjoint(hidden_services(tags, managed))
+    return has_room(tags, managed, protocol) and (not visible or visible.isdisjoint(hidden_services(tags, managed)))

@@ -6,9 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from gossipd.config.schema import Config
-from gossipd.config.services import Service
-from gossipd.core.serf.tags import require_room
-from gossipd.errors import CommandError
+from gossipd.core.serf.tags import has_room
 from gossipd.model.services.tags import Announcement, announced_instances
 
 
@@ -38,42 +36,30 @@ def with_addresses(
     """
     if not addresses:
         return config
-    instances = {one.key: one for one in config.services if not one.is_named}
-    fixed = set(instances)
+    admitted = {one.key for one in config.services if not one.is_named}
+    instances = {}  # They are in the order of their tables, because the last labels of a service count.
     turns = {}
     for service in config.services:
-        for turn, host in enumerate(addresses[service.address] if service.is_named else ()):
-            one = replace(service, address=host, host_name=service.address)
-            if one.key not in instances:
-                instances[one.key] = one
-                turns[one.key] = turn
+        if not service.is_named:
+            instances[service.key] = service
+            continue
+        hosts = addresses[service.address]
+        for host in sorted(hosts):
+            if (key := service.key_at(host)) not in admitted and key not in turns:
+                instances[key] = replace(service, address=host, host_name=service.address)
+                turns[key] = hosts.index(host)
     own = {*tags, *config.managed_tags()}
     listed = {key: value for key, value in published.items() if key not in own}
 
     def with_only(keys: Collection[tuple[str, str]]) -> Config:
-        return replace(config, services=_in_order(config.services, [instances[key] for key in keys]))
+        return replace(config, services=tuple(one for key, one in instances.items() if key in keys))
 
-    if _has_room(with_only(instances), tags, listed):
+    def fits(keys: Collection[tuple[str, str]], beside: Mapping[str, str]) -> bool:
+        return has_room(tags, {**beside, **with_only(keys).managed_tags()}, config.serf_config().protocol)
+
+    if fits(instances, listed):
         return with_only(instances)
     for key in sorted(turns, key=turns.__getitem__):
-        if _has_room(with_only({*fixed, key}), tags, listed if turns[key] else {}):
-            fixed.add(key)
-    return with_only(fixed)
-
-
-def _in_order(tables: Sequence[Service], instances: Sequence[Service]) -> tuple[Service, ...]:
-    """Sort instances as their tables are, because the last labels of a service count."""
-    positions = {one.key: position for position, one in enumerate(tables)}
-
-    def rank(one: Service) -> tuple[int, str]:
-        return positions[one.key_at(one.host_name or one.address)], one.address
-
-    return tuple(sorted(instances, key=rank))
-
-
-def _has_room(config: Config, tags: Mapping[str, str], listed: Mapping[str, str]) -> bool:
-    try:
-        require_room(tags, {**listed, **config.managed_tags()}, config.serf_config().protocol)
-    except CommandError:
-        return False
-    return True
+        if fits({*admitted, key}, listed if turns[key] else {}):
+            admitted.add(key)
+    return with_only(admitted)

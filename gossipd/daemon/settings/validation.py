@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from gossipd.config.keyring import read_keyring
 from gossipd.config.schema import Config
-from gossipd.core.serf.tags import require_room
+from gossipd.core.serf.tags import has_room, require_room
 from gossipd.core.wire.codec import META_MAX
 from gossipd.daemon.rpc_permissions import Permissions, UnknownAccountError, read_permissions
 from gossipd.errors import CommandError, ConfigError
@@ -36,11 +36,7 @@ def services_without_room(config: Config, tags: Mapping[str, str]) -> str:
 
     def lacks_room(count: int) -> bool:
         first = replace(config, services=config.services[:count])
-        try:
-            require_room(tags, first.managed_tags(), config.serf_config().protocol)
-        except CommandError:
-            return True
-        return False
+        return not has_room(tags, first.managed_tags(), config.serf_config().protocol)
 
     total = len(config.services)
     fitting = bisect_left(range(min(total, META_MAX) + 1), True, key=lacks_room) - 1

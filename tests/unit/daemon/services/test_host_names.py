@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import socket
 import time
-from contextlib import asynccontextmanager
 from functools import cache
 from random import Random
 
@@ -36,11 +35,11 @@ from gossipd.daemon.services.host_names import (
 from gossipd.daemon.services.named_instances import with_addresses, with_former_addresses
 from gossipd.daemon.services.sources import Sources
 from gossipd.daemon.settings.settings import Settings
-from gossipd.daemon.tasks import open_tasks
 from gossipd.model.services.tags import announced_instances
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.daemon.services.test_checker import Machine
 from tests.unit.daemon.services.test_checks import Server
+from tests.unit.daemon.services.test_sources import supervised
 
 DB = Service("db", 5432, address="db.example")
 A, B, C = "10.0.0.1", "10.0.0.2", "10.0.0.3"
@@ -71,6 +70,7 @@ class Host(Machine):
     def __init__(self, services, published):
         super().__init__(with_former_addresses(Config(services=services), {}, published).services)
         self.settings = Settings(Config(services=services), dict)
+        self.sources = Sources(Config(), "", 0.0)
         self.dead = set()
         self.changes = [(0.0, set())]  # The announced addresses, and since when.
         self.updated_at = 0.0
@@ -99,19 +99,8 @@ class Host(Machine):
         self.supervisor.update()
 
 
-@asynccontextmanager
-async def a_host(*services, published=None):
-    host = Host(services, published or {})
-    engine = host.engine
-    engine.start()
-    async with open_tasks(engine.guard) as tasks:
-        tasks.start_loop(engine.run_timers, engine.node.serf)
-        sources = Sources(Config(), "", 0.0)
-        host.supervisor = supervisor.CheckSupervisor(engine, host.settings, sources, host.connect, None, tasks)
-        host.supervisor.start()
-        yield host
-        tasks.cancel_scope.cancel()
-    assert "internal error" not in engine.counters
+def a_host(*services, published=None):
+    return supervised(Host(services, published or {}))
 
 
 @in_virtual_time

@@ -64,8 +64,8 @@ class Host(Machine):
 
 
 @asynccontextmanager
-async def a_host(directory, *services):
-    host = Host(directory, services)
+async def supervised(host):
+    """Run the supervisor of a machine that has `settings` and `sources`."""
     engine = host.engine
     engine.start()
     async with open_tasks(engine.guard) as tasks:
@@ -75,6 +75,10 @@ async def a_host(directory, *services):
         yield host
         tasks.cancel_scope.cancel()
     assert "internal error" not in engine.counters
+
+
+def a_host(directory, *services):
+    return supervised(Host(directory, services))
 
 
 @in_virtual_time
