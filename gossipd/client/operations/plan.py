@@ -27,10 +27,15 @@ class Plan(NamedTuple):
     requires_handler: bool = False  # whether a member without a handler stops the run
     is_forced: bool = False  # whether the wait ignores all services that were not up before
     keeps_order: bool = False  # whether the members come in the order in which they were named
+    accepted_outages: frozenset[str] = frozenset()  # the services for which alone the run is forced
 
     @property
     def is_paced(self) -> bool:
         return self.pause_s is not None or self.wait_s is not None
+
+    def protects(self, service: str) -> bool:
+        """Return True if the wait also considers the instances of `service` that were not up before."""
+        return not self.is_forced and service not in self.accepted_outages
 
     def size_for(self, count: int) -> int:
         """Return the size of a full batch in a run with `count` members."""

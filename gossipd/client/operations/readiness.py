@@ -18,7 +18,8 @@ for.
 Before each batch and at the end, all members of the run are polled once, because the next batch relies on them to
 carry the load. If one is not ready, the run waits and settles in the same way.
 
-A repeated run must not pass the damage of the last one and add to it. Unless the run is forced, two more rules apply:
+A repeated run must not pass the damage of the last one and add to it. Two more rules therefore apply to each
+service, unless the plan accepts its outage:
 
 * A member that has run the script is not ready while a service is down on it that a member still to come has up.
 * A batch is not ready while it has all the instances of a service that are up, and there are others. This covers what
@@ -98,8 +99,8 @@ class Readiness:
                 if count := len(said.instances_in(ServiceState.UP)):
                     self._expected[name].add(said.service)
                     self._seen_up[name, said.service] = max(count, self._needed(name, said))
-        if not self._plan.is_forced:
-            self.at_stake = {service for name in self._to_come for service in self._services_in(ServiceState.UP, name)}
+        still_up = {service for name in self._to_come for service in self._services_in(ServiceState.UP, name)}
+        self.at_stake = set(filter(self._plan.protects, still_up))
 
     def _expect_services_at_stake(self, names: list[str]) -> None:
         """From now on, require the services at stake that are down on these members, if their batch has begun."""
@@ -133,11 +134,11 @@ class Readiness:
 
         A service is exempt if one batch could hold all its instances, because the plan then accepts an interruption.
         """
-        if self._plan.is_forced:
-            return []
         numbers = {name: number for number, batch in enumerate(batches, 1) for name in batch}
         holds = []
         for service, states in self._instance_states().items():
+            if not self._plan.protects(service):
+                continue
             up = [name for name, state in states.items() if state == ServiceState.UP.value]
             number, *more = {numbers.get(name) for name in up} or [None]
             if number is None or more or len(states) <= self._plan.size_for(len(states)):

@@ -93,7 +93,11 @@ class _RollingRun:
         for number, batch in enumerate(self._batches, 1):
             if not self._get_ready(batch) or not self._send(batch, number):
                 return
-            if self._plan.pause_s and (readiness or number < len(self._batches)):
+            is_last = number == len(self._batches)
+            if is_last:
+                self._summary.add_not_alive(self._targets, is_rolling=True)
+            self._observer.on_batch_done(batch, self._summary, is_last)
+            if self._plan.pause_s and (readiness or not is_last):
                 self._pause(self._plan.pause_s)
             if readiness and not readiness.wait_for_batch(batch):
                 return

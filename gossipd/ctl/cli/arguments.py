@@ -131,15 +131,7 @@ class Arguments:
     def service(self) -> str:
         """Return the value of --service, or "" if it was not given. Raises UsageError if no service can have it."""
         name = self.text("service")
-        if name:
-            from gossipd.model.services.tags import NAME_LENGTH_MAX, is_service_name
-
-            if not is_service_name(name):
-                raise UsageError(
-                    f"option --service: {name!a} is not the name of a service, which has up to {NAME_LENGTH_MAX} "
-                    "lower-case letters, digits and inner dashes"
-                )
-        return name
+        return service_name(name, "--service") if name else ""
 
     def shell_warnings(self) -> list[str]:
         """Return a warning for each of the options --check and --reload whose command /bin/sh would misread."""
@@ -213,6 +205,18 @@ class Arguments:
             self.warnings.append(warning)
             if self._on_warning is not None:
                 self._on_warning(f"warning: {text}", command)
+
+
+def service_name(name: str, option: str) -> str:
+    """Return `name`, a value of `option`. Raises UsageError if no service can have it."""
+    from gossipd.model.services.tags import NAME_LENGTH_MAX, is_service_name
+
+    if not is_service_name(name):
+        raise UsageError(
+            f"option {option}: {name!a} is not the name of a service, which has up to {NAME_LENGTH_MAX} "
+            "lower-case letters, digits and inner dashes"
+        )
+    return name
 
 
 def _is_plain(word: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from gossipd.client.operations.query_sender import KEY_VARIABLE, Request
-from gossipd.ctl.cli.arguments import EXEC_COMMANDS, Arguments, UsageError
+from gossipd.ctl.cli.arguments import EXEC_COMMANDS, Arguments, UsageError, service_name
 from gossipd.ctl.cli.spec_types import TEXT
 
 TYPE_CHECKING = False
@@ -86,8 +86,11 @@ def _read_plan(arguments: Arguments, requires_handler: bool) -> Plan | None:
     batch = arguments.text("batch")
     is_forced = arguments.flag("force")
     keeps_order = arguments.flag("keep_order")
-    if is_forced and wait_s is None:
-        raise UsageError("option --force needs --wait, because it only changes which services the run waits for")
+    names = (name.strip() for value in arguments.texts("accept_outage") for name in value.split(","))
+    accepted = frozenset(service_name(name, "--accept-outage") for name in names)
+    if (is_forced or accepted) and wait_s is None:
+        option = "--force" if is_forced else "--accept-outage"
+        raise UsageError(f"option {option} needs --wait, because it only changes which services the run waits for")
     if keeps_order and not (batch and arguments.texts("node")):
         raise UsageError("option --keep-order needs --batch, and --node with the names in their order")
     if not batch:
@@ -95,7 +98,7 @@ def _read_plan(arguments: Arguments, requires_handler: bool) -> Plan | None:
     from gossipd.client.operations.plan import Plan, parse_batch
 
     try:
-        return Plan(*parse_batch(batch), pause_s, wait_s, requires_handler, is_forced, keeps_order)
+        return Plan(*parse_batch(batch), pause_s, wait_s, requires_handler, is_forced, keeps_order, accepted)
     except ValueError as error:
         raise UsageError(f"option --batch: {error}") from None
 

@@ -64,9 +64,12 @@ class PlainQuery:
             self._view.start(sender)
             self._reporter.watch(sender, targets)
             summary = self._run_operation(targets)
-        self._view.finish(summary, sender.elapsed_ms())
-        self._view.explain_incomplete_outputs()
+        self._show_results(summary)
         return targets, summary
+
+    def _show_results(self, summary: QuerySummary) -> None:
+        self._view.finish(summary, self._sender.elapsed_ms())
+        self._view.explain_incomplete_outputs()
 
     def _create_sender(self, request: Request) -> QuerySender:
         return QuerySender(lambda: connect(self._options.arguments), request, self._view)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import sys
 import syslog
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from shlex import quote
 
 from gossipd.base.text import format_duration, pluralize, printable, to_bytes, to_text
@@ -45,7 +45,7 @@ REPEATED_FLAGS = ("sign", "require_handler", "force", "keep_order", "follow", "a
 FILTERS = ("tag", "service", "exclude")
 STANDBY_NOTE = (
     "note: if an earlier deploy has broken the service, repair it first, because going on may take its last server "
-    "down. If it is meant to be down, as on a standby, finish the run with:"
+    "down. If it is meant to be down or drained, as on a standby, finish the run with:"
 )
 
 
@@ -65,7 +65,7 @@ class StoppedRun:
 
         The command selects only members that are not known to have succeeded, and by name alone, because the script
         may have changed their tags. It is the end of a line, so that it can be copied. If a standby may have stopped
-        the run, a command with --force precedes it.
+        the run, a command that accepts an outage of its services precedes it.
         """
         summary = self._summary
         remaining = summary.unsuccessful(self._options.requires_handler) + summary.missed + summary.not_asked
@@ -77,7 +77,7 @@ class StoppedRun:
             self._log(remaining, payload, member_names)
             self._warn_before_resuming(set(remaining), payload)
             if self._needs_force:
-                warn_verbatim(STANDBY_NOTE, self._command(remaining, payload, member_names, "--force"))
+                warn_verbatim(STANDBY_NOTE, self._command(remaining, payload, member_names, self._awaited_services()))
             command = self._command(remaining, payload, member_names)
             warn_verbatim(f"stopped: {self._reason()}. To resume:", command)
             size = terminal_size(sys.stderr)
@@ -85,6 +85,10 @@ class StoppedRun:
                 warn_verbatim(f"stopped: {self._reason()}. The command above resumes the run")
         elif summary.not_back:
             warn_verbatim(f"stopped: {self._reason()}. No member is left to run the script, so do not repeat it")
+
+    def _awaited_services(self) -> set[str]:
+        """Return the services because of which members are not ready."""
+        return {name for member in self._summary.not_back for name in (*member.needed, *dict(member.not_up))}
 
     def _log(self, nodes: list[str], payload: bytes | None, member_names: set[str]) -> None:
         """Write the command to this machine's journal, which outlasts the terminal."""
@@ -159,11 +163,15 @@ class StoppedRun:
         if path not in ("", os.devnull) and not os.path.isfile(os.path.expanduser(path)):
             warn("note: give the command below the same data again, through its --input")
 
-    def _command(self, nodes: list[str], payload: bytes | None, member_names: set[str], *flags: str) -> str:
-        """Return a shell command line that repeats this query for the members in `nodes` only."""
+    def _command(
+        self, nodes: list[str], payload: bytes | None, member_names: set[str], accepted: Iterable[str] = ()
+    ) -> str:
+        """Return a shell command line that repeats this query for `nodes` only, with further `accepted` outages."""
         arguments = self._arguments
         options = self._options
-        words = ["gossipctl", arguments.name, *_repeat_options(arguments, REPEATED_OPTIONS), *flags]
+        words = ["gossipctl", arguments.name, *_repeat_options(arguments, REPEATED_OPTIONS)]
+        if services := [*arguments.texts("accept_outage"), *sorted(accepted)]:
+            words += ["--accept-outage", ",".join(services)]
         words += [word for check in arguments.texts("check") for word in ("--check", check)]
         if arguments.text("output") not in ("", FOLD if options.is_exec else ""):
             words += ["--output", arguments.text("output")]

@@ -20,7 +20,7 @@ from gossipd.ctl.commands.query.plain import PlainQuery
 from gossipd.ctl.commands.query.resume import StoppedRun, cancel_command
 from gossipd.ctl.commands.query.signing_advice import list_keys, signing_failure
 from gossipd.ctl.commands.query.step_messages import StepMessages
-from gossipd.ctl.commands.query.views import View
+from gossipd.ctl.commands.query.views import View, write_pieces
 from gossipd.ctl.text.output import warn, warn_verbatim
 
 
@@ -38,6 +38,7 @@ class SignedOrRollingQuery(PlainQuery):
     ) -> None:
         super().__init__(options, name, payload, view)
         self._typed_payload = typed_payload
+        self._has_finished_early = False
 
     def send(self) -> tuple[Targets, QuerySummary]:
         try:
@@ -50,8 +51,22 @@ class SignedOrRollingQuery(PlainQuery):
 
     def _run_operation(self, targets: Targets) -> QuerySummary:
         if plan := self._options.plan:
-            return run_in_batches(self._sender, targets, plan, StepMessages(self._reporter))
+            return run_in_batches(self._sender, targets, plan, StepMessages(self._reporter, self._show_results_so_far))
         return run_signed(self._sender, targets, StepMessages(self._reporter))
+
+    def _show_results_so_far(self, summary: QuerySummary, is_last: bool) -> None:
+        """Print what is known, because the script has run on this machine, and may be about to reboot it."""
+        if is_last and self._view.can_finish_early:
+            self._has_finished_early = True
+            super()._show_results(summary)
+        else:
+            self._view.flush(summary)
+
+    def _show_results(self, summary: QuerySummary) -> None:
+        if not self._has_finished_early:
+            super()._show_results(summary)
+        elif summary.not_back:
+            write_pieces([self._view.format_rows({"not back": [member.node for member in summary.not_back]})])
 
     def _show_preview(self, targets: Targets) -> None:
         plan = self._options.plan

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+
 from gossipd.base.text import format_duration, printable
 from gossipd.client.blocking import RollingRun
 from gossipd.client.operations.query_progress import Observer, Obstacle, Step, Unready
+from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.readiness import SETTLE_S
 from gossipd.ctl.commands.query.reporter import Reporter
 from gossipd.ctl.commands.query.views import clause
@@ -32,10 +35,15 @@ _STEPS = {
 
 
 class StepMessages(Observer):
-    """Shows the steps of one query over the progress message of its `reporter`."""
+    """Shows the steps of one query over the progress message of its `reporter`.
 
-    def __init__(self, reporter: Reporter) -> None:
+    In a paced run, `after_own_batch` is called with the summary and `is_last` once the daemon's own node has succeeded.
+    """
+
+    def __init__(self, reporter: Reporter, after_own_batch: Callable[[QuerySummary, bool], None] | None = None) -> None:
         self._reporter = reporter
+        self._after_own_batch = after_own_batch
+        self._own_name: str | None = None
         self._short_names = shorten_names(map(printable, reporter.names), NAME_WIDTH)
         self._unready: list[Unready] | None = None  # from the latest poll of the current wait
         self.holds: list[Hold] = []
@@ -68,6 +76,11 @@ class StepMessages(Observer):
     def on_batch(self, number: int, total: int) -> None:
         self._reporter.batch_label = f"batch {number} of {total}"
 
+    def on_batch_done(self, batch: list[str], summary: QuerySummary, is_last: bool) -> None:
+        if self._after_own_batch and self._own_name in batch:
+            with Progress(None):
+                self._after_own_batch(summary, is_last)
+
     def on_poll(self, unready: list[Unready]) -> None:
         self._unready = unready
 
@@ -78,6 +91,7 @@ class StepMessages(Observer):
             warn(f"waiting up to {format_duration(wait_s)} for {first.node}{more}: {describe_unready(first)}")
 
     def on_own_node(self, name: str, is_last: bool) -> None:
+        self._own_name = name
         if is_last:
             _warn(
                 f"note: {name} comes last, because this command runs through it. If the script shuts it down, "
@@ -92,7 +106,7 @@ class StepMessages(Observer):
     def on_down_first(self, members: dict[str, list[str]]) -> None:
         _warn(
             f"note: members with a service down go first: {_list_instances(members)}. The run goes on only "
-            "if that service comes up, unless you add --force"
+            f"if that service comes up, unless you add {_accepting(members)}"
         )
 
     def on_holds(self, holds: list[Hold], wait_s: float) -> None:
@@ -104,7 +118,7 @@ class StepMessages(Observer):
             _warn(
                 f"warning: only {clause(hold.members, 'has', 'have')} {hold.service} up ({others}), so batch "
                 f"{hold.batch} will wait up to {format_duration(wait_s)} for another instance, and the run stops there "
-                "if none comes up. To accept an outage instead, add --force"
+                f"if none comes up. To go on without it, add {_accepting([hold.service])}"
             )
 
     def on_members_left_out(self, names: list[str]) -> None:
@@ -136,6 +150,10 @@ def _warn(text: str) -> None:
         warn(text)
 
 
+def _accepting(services: Iterable[str]) -> str:
+    return f"--accept-outage {','.join(sorted(services))}"
+
+
 def _list_instances(members: dict[str, list[str]]) -> str:
     return "; ".join(f"{service} on {names_in_sentence(names)}" for service, names in sorted(members.items()))
 
@@ -148,7 +166,7 @@ def describe_unready(member: Unready) -> str:
                 f"its service {name} is {_describe_announcement(state)}" for name, state in member.not_up
             )
         case Obstacle.LAST_INSTANCE:
-            return f"no member outside its batch has {' or '.join(member.needed)} up, which only --force allows"
+            return f"no member outside its batch has {' or '.join(member.needed)} up"
         case Obstacle.NOT_ALIVE:
             return _STATUS_PHRASES.get(member.status, f"it is {member.status}")
         case Obstacle.NOT_LISTED:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from gossipd.base.text import printable
 from gossipd.client.blocking import Answer
@@ -12,6 +12,7 @@ from gossipd.client.operations.outputs import FAILURES_MAX_S, HELD_BYTES_MAX, KE
 from gossipd.client.operations.query_sender import QuerySender
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.targets import Targets
+from gossipd.ctl.commands.query.output.summary_text import format_with_ranges
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import Exit, warn, warn_verbatim
 from gossipd.ctl.text.stdout import is_output_lost
@@ -21,6 +22,8 @@ PIECE_CHARACTERS = 1 << 13  # how much of an output is escaped and indented at a
 
 class View(Receiver):
     """Shows the answers of one command, over all its batches."""
+
+    can_finish_early = True  # whether the members that are not back may follow the summary, in a row of their own
 
     def __init__(self) -> None:
         self._incomplete: dict[str, list[str]] = {}  # the members whose output is incomplete, by the reason
@@ -43,6 +46,13 @@ class View(Receiver):
     def add(self, arrival: Arrival) -> None:
         """Show or keep an answer whose output has been fetched, as far as that is possible."""
         raise NotImplementedError
+
+    def flush(self, summary: QuerySummary) -> None:
+        """Show what has been kept so far, because this machine may shut down before `finish`."""
+
+    def format_rows(self, rows: Mapping[str, list[str]]) -> str:
+        """Format rows of the summary."""
+        return format_with_ranges(rows, has_shown_failures=False)
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
         """Print what has been kept, and the summary."""

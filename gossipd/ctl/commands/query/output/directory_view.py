@@ -9,7 +9,7 @@ from errno import ELOOP
 from gossipd.base.text import printable, to_bytes
 from gossipd.client.operations.arrivals import Arrival
 from gossipd.client.operations.query_summary import QuerySummary
-from gossipd.ctl.commands.query.output.summary_text import format_with_ranges, range_rows
+from gossipd.ctl.commands.query.output.summary_text import range_rows
 from gossipd.ctl.commands.query.views import View, explain_unknown, write_pieces
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, warn_verbatim
@@ -85,7 +85,7 @@ class DirectoryView(View):
             rows["ok"] = [name for name in rows.get("ok", []) if name not in incomplete]
             rows["incomplete"] = list(incomplete)
             rows = {label: names for label, names in rows.items() if names}
-        write_pieces([format_with_ranges(rows, has_shown_failures=False)])
+        write_pieces([self.format_rows(rows)])
         explain_unknown(summary)
         for error, members in self._unwritten.items():
             names = names_in_sentence(members)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from gossipd.base.text import display_width, printable, to_bytes, to_text
 from gossipd.client.blocking import Answer
@@ -73,6 +73,7 @@ class FoldView(View):
         super().__init__()
         self._acks_requested = acks_requested
         self._groups: dict[_Key, _Group] = {}
+        self._has_printed = False
         self._lines: MemberLines | None = None  # the layout for many members on a terminal
 
     def expect(self, targets: Targets) -> None:
@@ -83,16 +84,20 @@ class FoldView(View):
             group = _Group(arrival.answer)
             self._groups.setdefault(group.key(), group).names.add(arrival.answer.node)
 
-    def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        groups = sorted(self._groups.values(), key=_Group.order)
-        for group in groups:
+    def flush(self, summary: QuerySummary) -> None:
+        for group in sorted(self._groups.values(), key=_Group.order):
             write_pieces(self._format(group))
-        rows = range_rows(summary, self._acks_requested)
+            self._has_printed = True
+        self._groups.clear()
+
+    def format_rows(self, rows: Mapping[str, list[str]]) -> str:
         if self._lines:
-            text = format_briefly(rows, self._lines.columns, has_shown_failures=True)
-        else:
-            text = format_with_ranges(rows, has_shown_failures=True)
-        write_pieces(["\n" + text if groups else text])
+            return format_briefly(rows, self._lines.columns, has_shown_failures=True)
+        return format_with_ranges(rows, has_shown_failures=True)
+
+    def finish(self, summary: QuerySummary, duration_ms: float) -> None:
+        self.flush(summary)
+        write_pieces(["\n" if self._has_printed else "", self.format_rows(range_rows(summary, self._acks_requested))])
         explain_unknown(summary)
 
     def _format(self, group: _Group) -> Iterator[str]:

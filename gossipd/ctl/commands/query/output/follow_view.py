@@ -16,7 +16,7 @@ from gossipd.client.operations.query_sender import QuerySender
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.targets import Targets
 from gossipd.ctl.commands.query.output.member_lines import NAME_SHARE
-from gossipd.ctl.commands.query.output.summary_text import format_with_ranges, range_rows
+from gossipd.ctl.commands.query.output.summary_text import range_rows
 from gossipd.ctl.commands.query.views import View, clause, describe_failure, printable_pieces, write_pieces
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.progress import Progress
@@ -162,7 +162,7 @@ class FollowView(View):
             self._is_finished = True
             for node, lines in self._lines.items():
                 self._print(node, lines.end())
-        rows = format_with_ranges(range_rows(summary, acks_requested=True), has_shown_failures=False)
+        rows = self.format_rows(range_rows(summary, acks_requested=True))
         write_pieces(["\n" if self._has_printed else "", rows])
 
     def _print(self, node: str, text: str) -> None:

@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from gossipd.client.operations.arrivals import Arrival
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.ctl.commands.query.views import View, describe_omission, write_pieces
-from gossipd.ctl.text.output import encode_json, is_safe_for_stdout, json_line, json_text
+from gossipd.ctl.text.names import names_in_sentence
+from gossipd.ctl.text.output import encode_json, is_safe_for_stdout, json_line, json_text, warn
 from gossipd.ctl.text.progress import Progress
 
 TYPE_CHECKING = False
@@ -27,6 +28,8 @@ INDENT = "  "
 
 class JsonLinesView(View):
     """Prints a line for each acknowledgement, response and result as it arrives, and one for the summary."""
+
+    can_finish_early = False
 
     def __init__(self, progress: Progress) -> None:
         super().__init__()
@@ -43,6 +46,7 @@ class JsonView(View):
     """Prints one document at the end."""
 
     holds_outputs = True
+    can_finish_early = False
 
     def __init__(self, query_name: str) -> None:
         super().__init__()
@@ -52,6 +56,12 @@ class JsonView(View):
     def add(self, arrival: Arrival) -> None:
         if not arrival.answer.ack:
             self._arrivals.append(arrival)
+
+    def flush(self, summary: QuerySummary) -> None:
+        warn(
+            f"note: the script has succeeded on {names_in_sentence(summary.answered + summary.done)}. The document "
+            "follows at the end of the run, whereas -o jsonl prints each result before this machine can shut down"
+        )
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
         write_pieces(self._document({**_summary_record(summary), "duration_ms": duration_ms}))

@@ -10,7 +10,7 @@ from gossipd.client.operations.arrivals import Arrival
 from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.targets import Targets
 from gossipd.ctl.commands.query.output.member_lines import MemberLines, lines_for
-from gossipd.ctl.commands.query.output.summary_text import format_briefly, format_with_names, text_rows
+from gossipd.ctl.commands.query.output.summary_text import Rows, format_briefly, format_with_names, text_rows
 from gossipd.ctl.commands.query.views import (
     View,
     describe_failure,
@@ -51,14 +51,16 @@ class TextView(View):
             self._shown.add(answer.node)
             self._progress.print(self._lines.format(answer.node, notes, output, answer.failed))
 
+    def format_rows(self, rows: Rows) -> str:
+        if self._lines is None:
+            return format_with_names(rows)
+        return format_briefly(rows, self._lines.columns, has_shown_failures=True)
+
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
         rows = text_rows(summary, self._acks_requested, self._fetched)
-        if self._lines is None:
-            write_pieces(["\n", format_with_names(rows)])
-        else:
+        if self._lines:
             rows.pop("acked", None)  # the other rows say what has become of those members
-            text = format_briefly(rows, self._lines.columns, has_shown_failures=True)
-            write_pieces(["\n" if self._shown else "", text])
+        write_pieces(["\n" if self._shown or self._lines is None else "", self.format_rows(rows)])
         explain_unknown(summary)
 
 

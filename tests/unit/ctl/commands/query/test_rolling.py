@@ -266,7 +266,9 @@ def test_the_typed_order_is_followed_and_resumed(ctl, cluster):
     assert cluster.batches() == [["web2"], ["lb"], ["lb"], ["web3"], ["web1"]]
 
 
-@pytest.mark.parametrize("line", ["--force --batch=1", "--keep-order --batch=1", "--keep-order --node=lb"])
+@pytest.mark.parametrize(
+    "line", ["--force --batch=1", "--accept-outage=db --batch=1", "--keep-order --batch=1", "--keep-order --node=lb"]
+)
 def test_an_option_that_would_have_no_effect_is_refused(ctl, cluster, line):
     assert (ctl("query", *line.split(), "x")[0], cluster.sent) == (2, [])
 
@@ -313,7 +315,7 @@ def test_a_run_that_a_standby_stops_prints_a_command_that_finishes_it(ctl, clust
     assert (code, ctl(*shlex.split(line.partition(": gossipctl ")[2]))[0], cluster.batches()) == (4, 0, batches)
 
 
-def test_force_is_not_offered_if_the_run_has_broken_another_service_of_the_standby(roll, cluster):
+def test_an_outage_is_not_offered_if_the_run_has_broken_another_service_of_the_standby(roll, cluster):
     cluster.add("web1", {"role": "web", WEB: "80:down:refused", "service:db": "1"})
     cluster.script = lambda name: cluster.set_tag(name, "service:db", "1:down:refused")
     code, _, err = roll("--wait=5")
@@ -334,3 +336,86 @@ def test_a_wait_needs_as_many_instances_as_were_up_before(roll, cluster, before,
     cluster.script = lambda name: cluster.set_tag("web1", WEB, after, after_s=1)
     status, out, err = roll("--wait=10s")
     assert status == code and message in out + err
+
+
+def add_drained_database(cluster):
+    cluster.add("web2", {"role": "web", WEB: "80", "service:db": "5432"})
+    cluster.add("db", {"service:db": "5432:drained"})
+
+
+def offered_command(err):
+    (line,) = [line for line in err.splitlines() if "finish the run" in line]
+    return shlex.split(line.partition(": gossipctl ")[2])
+
+
+def test_a_run_that_a_drained_database_stops_offers_to_accept_only_that_service(ctl, roll, cluster):
+    add_drained_database(cluster)
+    code, _, err = roll("--wait=5", "--accept-outage=cache")
+    assert (code, cluster.batches()) == (4, [["web1"]]) and "add --accept-outage db\n" in err and "--force" not in err
+    words = offered_command(err)
+    assert words[words.index("--accept-outage") + 1] == "cache,db"
+    assert (ctl(*words)[0], cluster.batches()) == (0, [["web1"], ["web2"], ["web3"]])
+
+
+@pytest.mark.parametrize(
+    ("values", "code"), [(["db"], 0), (["cache, db"], 0), (["db", "cache"], 0), (["web"], 4), (["DB"], 2), (["db,"], 2)]
+)
+def test_outages_are_accepted_by_name(roll, cluster, values, code):
+    add_drained_database(cluster)
+    assert roll("--wait=5", *(f"--accept-outage={value}" for value in values))[0] == code
+
+
+@pytest.mark.parametrize("state", ["80:down:refused", "80:drained"])
+def test_an_accepted_outage_leaves_the_other_services_protected(roll, cluster, state):
+    add_drained_database(cluster)
+    for name in "web1", "web3":
+        cluster.add(name, {"role": "web", WEB: state})
+    assert roll("--wait=5", "--accept-outage=db")[0] == 4 and ["web2"] not in cluster.batches()
+
+
+def test_a_service_whose_outage_is_accepted_must_still_come_back(roll, cluster):
+    add_drained_database(cluster)
+    cluster.script = lambda name: cluster.set_tag(name, "service:db", "5432:down:refused") if name == "web2" else None
+    code, _, err = roll("--wait=5", "--accept-outage=db")
+    assert (code, cluster.batches()) == (4, [["web1"], ["web2"]]) and "finish the run" not in err
+
+
+def printed_before_reboot(ctl, cluster, capsys, *options):
+    """Return what a run has printed a second after the script on its own node, and then the result of the run."""
+    printed = []
+
+    def reboot(name):
+        if name == "lb":
+            cluster.after(1, lambda: printed.append(capsys.readouterr()))
+            cluster.set_status(name, "left", after_s=3)
+
+    cluster.script = reboot
+    result = ctl("query", "--batch=1", "--pause=10s", "--wait=5", *options, "reboot")
+    return printed[0], result
+
+
+@pytest.mark.parametrize(
+    ("output", "last_row", "late_row"),
+    [
+        ("fold", "not alive      1  web3\n", "not back       1  lb\n"),
+        ("text", "not alive    1  web3\n", "not back    1  lb\n"),
+    ],
+)
+def test_the_results_are_printed_before_the_own_node_reboots(ctl, cluster, capsys, output, last_row, late_row):
+    cluster.machines["web3"].listed_status = "failed"
+    early, (code, out, _) = printed_before_reboot(ctl, cluster, capsys, "-o", output)
+    assert "  3  lb" in early.out and early.out.endswith(last_row)
+    assert (code, out) == (4, late_row)
+
+
+def test_the_outputs_so_far_are_printed_if_the_own_node_is_not_the_last(ctl, cluster, capsys):
+    early, (_, out, _) = printed_before_reboot(ctl, cluster, capsys, "-ofold", "--keep-order", "--node=web1,lb,web2")
+    assert early.out == "lb,web1 (2)\n"
+    assert [line[:11].strip() for line in out.splitlines()] == ["", "ok", "not back", "not asked"]
+
+
+@pytest.mark.parametrize(("output", "has_note"), [("json", True), ("jsonl", False)])
+def test_json_keeps_its_one_summary_until_the_own_node_is_verified(ctl, cluster, capsys, output, has_note):
+    early, (_, out, _) = printed_before_reboot(ctl, cluster, capsys, "-o", output)
+    assert [member["node"] for member in json.loads(out)["not_back"]] == ["lb"]
+    assert "not_back" not in early.out and ("has succeeded on lb, web1" in early.err) == has_note
