@@ -17,7 +17,7 @@ INSTALL_S = 600.0
 
 
 def test_the_commands_build_and_install_the_packages_and_form_a_cluster(packages):
-    install, join = BLOCK.findall(section_of("../README.md", "Install"))[:2]
+    install, join = (BLOCK.findall(section_of("../README.md", title))[0] for title in ("Install", "Create a cluster"))
     with Booted(["web1", "web2"], layers=[MINIMAL]) as network:
         web1, web2 = network.machines.values()
         for machine in (web1, web2):

@@ -98,9 +98,9 @@ def test_the_pages_list_exactly_the_routes_of_the_api():
     assert {group + name for group, names in rows for name in re.findall(r"`([a-z/]+)", names)} == routes
 
 
-def test_the_first_screen_of_the_readme_has_the_commands_to_run_and_to_test():
+def test_the_first_screen_of_the_readme_has_the_commands_to_install_to_run_and_to_test():
     first_screen = (ROOT / "README.md").read_text().splitlines()[:FIRST_SCREEN_LINES]
-    assert {"make demo", "make test"} <= set(first_screen)
+    assert {"make deb", "make demo", "make test"} <= set(first_screen)
 
 
 def test_both_recipes_wait_for_status_and_do_not_accept_a_machine_that_is_alone():
