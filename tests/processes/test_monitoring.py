@@ -70,7 +70,7 @@ def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
     promtool("check", "metrics", text=metrics)
     assert f"{instances('up')} 1\n" in metrics
     (tmp_path / "rules").write_text(FILES[RULES])
-    assert "SUCCESS: 10 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
+    assert "SUCCESS: 11 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
 
 
 @pytest.mark.parametrize(
@@ -94,6 +94,7 @@ def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
         ({"gossipd_cut_off": "1x20", 'gossipd_troubles{cause="own firewall"}': "1x20"}, ["GossipdIsolated"]),
         ({"gossipd_cut_off": "0x20", 'gossipd_troubles{cause="udp there"}': "1x20"}, ["GossipdTrouble"]),
         ({"gossipd_members": "3x20", 'gossipd_troubles{cause="handler"}': "1x20"}, ["GossipdHandler"]),
+        ({"gossipd_members": "3x20", 'gossipd_troubles{cause="job"}': "1x20"}, ["GossipdJob"]),
         ({instances("up"): "1x20", instances("down"): "0x20", 'gossipd_troubles{cause="drained"}': "1x20"}, []),
         (
             {instances("up"): "1x20", instances("down"): "1x20", 'gossipd_troubles{cause="service"}': "1x20"},
