@@ -43,7 +43,7 @@ class UnsentEvent(NamedTuple):
     sent_at: float  # When the client sent it.
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@dataclass(slots=True, eq=False)
 class HandlerRun:
     """The run of one handler for a user event. See handler_runs.py."""
 

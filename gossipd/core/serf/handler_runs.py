@@ -60,6 +60,10 @@ class HandlerRuns(Component):
             self._runs[run] = has_started
             self._snapshot.mark_urgent_change()
 
+    def set_handler(self, run: HandlerRun, handler: str) -> None:
+        run.handler = handler
+        self._snapshot.mark_urgent_change()
+
     def remove(self, run: HandlerRun) -> None:
         self._runs.pop(run, None)
         self._snapshot.mark_urgent_change()

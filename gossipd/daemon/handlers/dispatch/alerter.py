@@ -24,6 +24,7 @@ from gossipd.core.events import TROUBLE, TroubleEvent
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.alert_tags import with_shared_tags
 from gossipd.daemon.handlers.dispatch.alert_text import trial_events, trouble_event
+from gossipd.daemon.handlers.dispatch.edits import successors
 from gossipd.daemon.handlers.dispatch.executor import Executor
 from gossipd.daemon.handlers.dispatch.record_file import RecordFile
 from gossipd.daemon.handlers.launch.log_text import output_tail
@@ -60,7 +61,7 @@ def trouble_handlers(handlers: Sequence[Handler]) -> dict[str, Handler]:
 
 
 class Alerters:
-    """Keeps a channel for each `trouble` handler. One with `once` survives an edit of its script."""
+    """Keeps a channel for each `trouble` handler, which survives an edit of the handler."""
 
     def __init__(self, engine: Engine, executor: Executor, sources: AlertSources, tasks: Tasks) -> None:
         self._engine = engine
@@ -71,12 +72,19 @@ class Alerters:
 
     def replace(self, handlers: Sequence[Handler]) -> None:
         wanted = trouble_handlers(handlers)
-        for key in self._channels.keys() - wanted.keys():
-            self._channels.pop(key).stop()
+        former = [self._channels.pop(key) for key in [*self._channels] if key not in wanted]
+        added = {handler: key for key, handler in wanted.items() if key not in self._channels}
+        edited = successors([channel.handler for channel in former], added)
+        for channel in former:
+            if successor := edited.pop(channel.handler, None):
+                self._channels[added[successor]] = channel
+                channel.record.move(_file_suffix(added[successor]))
+            else:
+                channel.stop()
         for key, handler in wanted.items():
             if key not in self._channels:
-                sources = self._sources._replace(troubles=partial(self._troubles_for, key))
-                self._channels[key] = _Channel(self._engine, key, handler, self._executor, sources)
+                path = self._sources.snapshot_path
+                self._channels[key] = _Channel(self._engine, key, handler, self._executor, self._troubles_for, path)
                 self._tasks.start_loop(self._channels[key].run)
             self._channels[key].configure(handler)
 
@@ -84,23 +92,35 @@ class Alerters:
         """Send a test alert and its all-clear through each handler, and return the result of its last run."""
         return [(channel.handler, await channel.test()) for channel in list(self._channels.values())]
 
-    def _troubles_for(self, key: str) -> list[Trouble]:
+    def _troubles_for(self, asking: _Channel) -> list[Trouble]:
         """Return the troubles. Only a channel that works is told of those that do not."""
-        broken = {name: channel.fault.reason for name, channel in self._channels.items() if channel.fault}
-        return [one for one in self._sources.troubles() if key not in broken or one.reason not in broken.values()]
+        broken = [channel.fault.reason for channel in self._channels.values() if channel.fault]
+        return [one for one in self._sources.troubles() if not asking.fault or one.reason not in broken]
+
+
+def _file_suffix(key: str) -> str:
+    return f"alerts-{key}"
 
 
 class _Channel:
     """The task of one handler, which drives its `Alerter`."""
 
-    def __init__(self, engine: Engine, key: str, handler: Handler, executor: Executor, sources: AlertSources) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        key: str,
+        handler: Handler,
+        executor: Executor,
+        troubles: Callable[[_Channel], Sequence[Trouble]],
+        snapshot_path: str,
+    ) -> None:
         self.handler = handler
         self.fault: Fault | None = None  # This is set from a failed run until the next successful one.
         self._engine = engine
         self._executor = executor
-        self._troubles = sources.troubles
+        self._troubles = troubles
         self._alerter = Alerter(engine.node, key, handler.once, os.urandom, engine.clock())
-        self._record = RecordFile(self._alerter.ledger, f"alerts-{key}", sources.snapshot_path)
+        self.record = RecordFile(self._alerter.ledger, _file_suffix(key), snapshot_path)
         self._is_retrying = False  # The last run other than a test has failed.
         self._pause = trio.CancelScope()
         self._is_stopped = False
@@ -120,20 +140,20 @@ class _Channel:
 
     async def run(self) -> None:
         engine = self._engine
-        await self._record.load()
+        await self.record.load()
         async with open_tasks(engine.guard) as runs, open_tasks(engine.guard) as tests:
             while not self._is_stopped and not engine.life.end_requested.is_set():
                 self._pause = trio.CancelScope()
-                troubles = self._troubles()
+                troubles = self._troubles(self)
                 await trio.lowlevel.checkpoint()  # In a large outage, both halves take a while.
                 engine.run_in_core(partial(self._advance, troubles, runs, tests))
-                await self._record.save()
+                await self.record.save()
                 await trio.sleep(STEP_MIN_S)
                 with self._pause, trio.move_on_after(max(self._alerter.next_poll - engine.clock(), 0)):
                     await engine.wait_until(lambda: self._alerter.is_due(engine.clock()))
             tests.cancel_scope.cancel()
         engine.faults.clear(self)
-        await self._record.save()
+        await self.record.save()
 
     def _advance(self, troubles: Sequence[Trouble], runs: Tasks, tests: Tasks, now: float, out: list[Effect]) -> None:
         request = self._alerter.advance(troubles, self._engine.wall(now), now, out)
@@ -157,7 +177,7 @@ class _Channel:
         engine = self._engine
         has_succeeded = False
         try:
-            await self._record.save()
+            await self.record.save()
             detailed = await with_shared_tags(report, engine.node.members())
             event = trouble_event(detailed, engine.node.config.swim.cluster, engine.wall(engine.clock()))
             has_succeeded = (await self._run_script(event, report.incident.id)).succeeded

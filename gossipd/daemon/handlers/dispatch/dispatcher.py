@@ -5,7 +5,7 @@ and a launcher (launcher.py) starts the process. `members` handlers do not run o
 members_reconciler.py. The settings of a handler, including its default timeout, are in config/handlers.py. faults.py
 decides when a handler is a fault. Events for handlers with `once` pass through once_standby.py first, and jobs.py
 follows their runs. alerter.py runs `trouble` handlers. launch/cancel.py describes how a running command is cancelled,
-and user_event_runs.py what survives a restart.
+user_event_runs.py what survives a restart, and edits.py what survives a reload.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ from gossipd.core.job_record import job_digest
 from gossipd.core.serf.event_history import HandlerRun
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.alerter import Alerters, AlertSources
+from gossipd.daemon.handlers.dispatch.edits import successors
 from gossipd.daemon.handlers.dispatch.executor import Executor, RecordStart, SaveSnapshot
 from gossipd.daemon.handlers.dispatch.file_watcher import FileWatcher
 from gossipd.daemon.handlers.dispatch.jobs import Job, Jobs
@@ -152,7 +153,10 @@ class Dispatcher:
             await job.note_lost_result()
 
     def replace(self, handlers: Sequence[Handler]) -> None:
-        """Use these handlers from the next event on. Queued events still run the previous ones."""
+        """Use these handlers from the next event on. Queued events run the new form of an edited one."""
+        edited = successors(self._handlers, handlers)
+        self._executor.hand_over(edited)
+        self._user_runs.hand_over(edited)
         self._handlers = tuple(handlers)
         self._executor.validate(handlers)
         self._standby.set_names([handler.once for handler in handlers if handler.once])

@@ -8,7 +8,7 @@ is cut short because the daemon or the handler service is stopping is logged at 
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import nullcontext
 from functools import partial
 from typing import Protocol
@@ -104,7 +104,11 @@ class Executor:
 
     def enqueue_query(self, handler: Handler, query: QueryEvent) -> Ticket:
         """Do what `enqueue` does for a query, except that a control request waits for no other run."""
-        return nullcontext() if _is_control(handler, query) else self.enqueue(handler, members=None)
+        return nullcontext(lambda: handler) if _is_control(handler, query) else self.enqueue(handler, members=None)
+
+    def hand_over(self, edited: Mapping[Handler, Handler]) -> None:
+        """Let the runs whose scripts have not started use the new form of their handlers."""
+        self._order.hand_over(edited)
 
     async def run(
         self,
@@ -122,12 +126,12 @@ class Executor:
         result: ProcessResult | None = not_run("internal error")  # This remains if the guard catches an exception.
         has_waited = False
         try:
-            async with ticket, self._control_slots if _is_control(handler, event) else self._slots:
+            async with ticket as current_handler, self._control_slots if _is_control(handler, event) else self._slots:
                 has_waited = True
                 if on_start:
                     on_start()
                 with self._engine.guard:
-                    result = await self._run_now(handler, event, record, job)
+                    result = await self._run_now(current_handler, event, record, job)
         except trio.Cancelled:
             if self._stopping and not has_waited:
                 self._never_started += 1
@@ -135,9 +139,10 @@ class Executor:
         return result
 
     async def _run_now(
-        self, handler: Handler, event: HandlerEvent, record: RecordStart | None, job: Job | None
+        self, current_handler: Callable[[], Handler], event: HandlerEvent, record: RecordStart | None, job: Job | None
     ) -> ProcessResult | None:
         """Save the snapshot, start the script and wait for it. Log and count whatever happens."""
+        handler = current_handler()
         finish = None  # This is set once the script has started.
         token = job.new_token() if job else b""
         try:
@@ -150,6 +155,7 @@ class Executor:
             stdin = await _standard_input_in_slices(event)
             if not record:  # Without this, a script that reboots the machine could run again after the boot.
                 await self._save_snapshot()
+            handler = current_handler()
             if isinstance(event, QueryEvent):
                 handler = self._with_current_signers(handler, event)
                 finish = await self._launcher.start(handler, environment, stdin, event.token, self._claim(event))
@@ -267,7 +273,10 @@ class Executor:
         else:
             self._engine.count("handler failures")
             self.faults.of(handler).note_error(event, error)
-            log.warning("handler %s %s error=%r", summary, describe_run(handler, event), str(error))
+            reason = str(error)
+            if self._launcher.outlives_daemon and not self.faults.of(handler).number:
+                reason = "a reload has removed this handler"  # The service would advise that reload.
+            log.warning("handler %s %s error=%r", summary, describe_run(handler, event), reason)
 
     def _warn_of_near_timeout(self, handler: Handler, event: HandlerEvent) -> None:
         """Warn that a running script has used most of its timeout, unless that was logged for it recently."""

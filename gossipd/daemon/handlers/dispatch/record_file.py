@@ -13,6 +13,7 @@ from gossipd.daemon.state.files import read_small_file, replace_file
 from gossipd.daemon.state.snapshot import DISK_WAIT_S
 from gossipd.daemon.system.threads import in_thread
 from gossipd.errors import WireError
+from gossipd.files.writer import remove_file
 
 READ_WAIT_S = 10.0  # A disk that hangs holds the first alert up for this long.
 
@@ -29,29 +30,45 @@ class RecordFile:
 
     def __init__(self, record: Storable, suffix: str, snapshot_path: str) -> None:
         self._record = record
-        self._path = f"{snapshot_path}.{suffix}" if snapshot_path else ""
+        self._snapshot_path = snapshot_path
+        self._path = self._path_for(suffix)
+        self._saved_path = self._path  # This differs from `_path` between a `move` and the next write.
         self._saved = record.encode()
         self._turn = trio.Lock()
         self._write_lock = threading.Lock()  # A write that hangs leaves its thread behind.
 
+    def _path_for(self, suffix: str) -> str:
+        return f"{self._snapshot_path}.{suffix}" if self._snapshot_path else ""
+
+    def move(self, suffix: str) -> None:
+        """Have the next `save` give the file another name."""
+        self._path = self._path_for(suffix)
+
     async def load(self) -> None:
         try:
             with trio.move_on_after(READ_WAIT_S):
-                if self._path and (encoded := await in_thread(read_small_file, self._path)):
+                if self._path and (encoded := await in_thread(read_small_file, self._saved_path)):
                     self._record.merge(encoded)
         except (OSError, WireError) as error:
             log.warning("ignoring %s, so alerts or jobs may be repeated error=%r", self._path, str(error))
 
     async def save(self) -> None:
         """Write the file if it is out of date. Errors are ignored, because the snapshot next to it reports them."""
-        if not self._path or (self._record.encode() == self._saved and not self._turn.locked()):
+        if not self._path or (self._is_saved(self._record.encode()) and not self._turn.locked()):
             return
         with trio.CancelScope(deadline=trio.current_time() + DISK_WAIT_S, shield=True), suppress(OSError):
             async with self._turn:
-                if (encoded := self._record.encode()) != self._saved and not self._write_lock.locked():
-                    await in_thread(self._write, encoded)
+                if not self._is_saved(encoded := self._record.encode()) and not self._write_lock.locked():
+                    await in_thread(self._write, self._path, encoded)
 
-    def _write(self, encoded: bytes) -> None:
+    def _is_saved(self, encoded: bytes) -> bool:
+        return encoded == self._saved and self._path == self._saved_path
+
+    def _write(self, path: str, encoded: bytes) -> None:
         with self._write_lock:
-            replace_file(self._path, encoded, 0o600)
+            replace_file(path, encoded, 0o600)
             self._saved = encoded
+            former_path = self._saved_path
+            self._saved_path = path
+            if former_path != path:  # If the edit were undone during a stop, that file would repeat old alerts.
+                remove_file(former_path)

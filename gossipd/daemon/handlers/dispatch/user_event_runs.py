@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from hashlib import blake2b
 
 import trio
@@ -50,6 +50,15 @@ class UserRuns:
 
     def add(self, handler: Handler, event: UserEvent) -> HandlerRun:
         return self._runs.add(event, _digest(handler))
+
+    def hand_over(self, edited: Mapping[Handler, Handler]) -> None:
+        """Record the runs of each edited handler under its new form, which the next daemon will have."""
+        digests = [(old, _digest(old), _digest(new)) for old, new in edited.items()]
+        for run in self._runs.unfinished():
+            for handler, old, new in digests:
+                if run.handler == old and handler.matches(run.event):
+                    self._runs.set_handler(run, new)
+                    break
 
     def finish(self, run: HandlerRun) -> None:
         self._runs.remove(run)

@@ -19,13 +19,16 @@ run starts when it is at the head of all of them. Any two runs have the same ord
 there is no deadlock. A run that finishes or is cancelled removes only itself. Cancelling a waiting run therefore never
 lets its successors overtake the runs ahead of it.
 
+When a reload edits a handler, its waiting runs keep their order and take the key of the new script. A run that has
+started holds the keys of both scripts, so that the new one does not overtake it.
+
 The daemon and the handler service each have a `RunOrder`. The one in the service preserves the order across a
 restart of the daemon.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Hashable, Iterable
+from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 
@@ -36,8 +39,11 @@ from gossipd.config.handlers import Handler
 # A run that has waited this long is reported. Shorter waits are normal: a script may well take several seconds.
 LONG_WAIT_S = 30.0
 
-Ticket = AbstractAsyncContextManager[None]
-"""A run's place in the order. Entering it waits for the runs ahead, and leaving it releases the runs behind."""
+Ticket = AbstractAsyncContextManager[Callable[[], Handler]]
+"""A run's place in the order. Entering it waits for the runs ahead, and leaving it releases the runs behind.
+
+It yields a function that returns the run's handler, which `hand_over` may have replaced.
+"""
 
 
 @dataclass(slots=True, eq=False)
@@ -49,7 +55,11 @@ class _Run:
     queued_at: float  # This and `started_at` are on trio's clock.
     started_at: float  # This equals `queued_at` until the run starts.
     blocked_queues: int = 0  # Another run is ahead of this one in this many queues.
-    ready: trio.Event = field(default_factory=trio.Event)  # This is set when `blocked_queues` falls to zero.
+    ready: trio.Event = field(default_factory=trio.Event)  # This is set when `blocked_queues` first is zero.
+
+    @property
+    def is_waiting(self) -> bool:
+        return not self.ready.is_set()
 
 
 @dataclass(slots=True)
@@ -70,6 +80,7 @@ class RunOrder:
         It is not called for a run that waits for the same script, because that is only a backlog of events.
         """
         self._queues: dict[Hashable, list[_Run]] = {}
+        self._runs: dict[_Run, None] = {}  # These are in the order of their events.
         self._on_long_wait = on_long_wait
 
     def enqueue(self, handler: Handler, members: Iterable[str] | None) -> Ticket:
@@ -80,12 +91,26 @@ class RunOrder:
         """
         now = trio.current_time()
         run = _Run(handler, _keys(handler, members), queued_at=now, started_at=now)
-        for key in run.keys:
-            queue = self._queues.setdefault(key, [])
-            if queue:
-                run.blocked_queues += 1
-            queue.append(run)
+        self._runs[run] = None
+        self._append(run)
         return self._ticket(run)
+
+    def _append(self, run: _Run) -> None:
+        run.blocked_queues = sum(key in self._queues for key in run.keys)
+        for key in run.keys:
+            self._queues.setdefault(key, []).append(run)
+        if not run.blocked_queues:
+            run.ready.set()
+
+    def hand_over(self, edited: Mapping[Handler, Handler]) -> None:
+        """Give the runs of each edited handler to its new form, and build the queues again."""
+        self._queues.clear()
+        for run in sorted(self._runs, key=lambda run: run.is_waiting):
+            if successor := edited.get(run.handler):
+                run.handler = successor
+                kept = run.keys[1:] if run.is_waiting else run.keys
+                run.keys = [*dict.fromkeys(_keys(successor, None) + kept)]
+            self._append(run)
 
     def would_wait(self, handler: Handler, members: Iterable[str] | None) -> bool:
         """Return True if a run that is enqueued now with these arguments has another run ahead of it."""
@@ -95,33 +120,32 @@ class RunOrder:
         """Return a backlog for each executing run that holds up others."""
         backlogs: dict[_Run, Backlog] = {}
         for key, queue in self._queues.items():
-            head = queue[0]
-            if key != head.keys[0]:  # Each run is in exactly one queue of a script, which is its first key.
-                continue
-            if waiting := [(run.handler, run.queued_at) for run in queue if run.blocked_queues]:
-                blocker = self._blocker_of(head)
+            # Each run is counted in the queue of its script, which is its first key.
+            if waiting := [(run.handler, run.queued_at) for run in queue if run.is_waiting and run.keys[0] == key]:
+                blocker = self._blocker_of(queue[0])
                 backlogs.setdefault(blocker, Backlog(blocker.handler, blocker.started_at, [])).waiting += waiting
         return [*backlogs.values()]
 
     @asynccontextmanager
-    async def _ticket(self, run: _Run) -> AsyncIterator[None]:
+    async def _ticket(self, run: _Run) -> AsyncIterator[Callable[[], Handler]]:
         """Wait until `run` is at the head of all of its queues, and remove it from them when the block ends."""
         try:
-            if run.blocked_queues:
+            if run.is_waiting:
                 with trio.move_on_after(LONG_WAIT_S):
                     await run.ready.wait()
-            if run.blocked_queues:
+            if run.is_waiting:
                 blocker = self._blocker_of(run)
                 if blocker.handler.script != run.handler.script:
                     self._on_long_wait(run.handler.script, blocker.handler.script)
                 await run.ready.wait()
             run.started_at = trio.current_time()
-            yield
+            yield lambda: run.handler
         finally:
             self._remove(run)
 
     def _remove(self, run: _Run) -> None:
         """Take `run` out of its queues, and wake each run that is now at the head of all of its own."""
+        del self._runs[run]
         for key in run.keys:
             queue = self._queues[key]
             was_first = queue[0] is run
@@ -136,7 +160,7 @@ class RunOrder:
 
     def _blocker_of(self, run: _Run) -> _Run:
         """Return an executing run that `run` is waiting for, directly or through other waiting runs."""
-        while run.blocked_queues:
+        while run.is_waiting:
             heads = [self._queues[key][0] for key in run.keys]
             run = next(head for head in heads if head is not run)
         return run

@@ -142,6 +142,26 @@ async def test_a_restart_or_an_edit_neither_repeats_an_alert_nor_loses_its_all_c
 
 
 @in_virtual_time
+async def test_a_handler_without_once_keeps_its_unsent_alerts_and_its_file_when_it_is_edited(tmp_path):
+    broken = table("broken", ("trouble", ""))
+    async with machines(1, str(tmp_path / "snapshot")) as cluster:
+        (machine,) = cluster
+        machine.launcher.scripts["broken"] = Script(status=1)
+        machine.dispatcher.replace([broken])
+        machine.engine.faults.report("disk", FULL)
+        assert set(await sent(cluster)) == {"n1 begun n1"}
+        machine.engine.faults.clear("disk")
+        await sent(cluster)
+        machine.dispatcher.replace([replace(broken, script="repaired")])
+        await trio.sleep(80)
+        assert [FULL.reason.encode() in run.stdin for run in machine.runs() if run.script == "repaired"][:1] == [True]
+    (key,) = alerter.trouble_handlers([replace(broken, script="repaired")])
+    assert [path.name for path in tmp_path.glob("snapshot.alerts-*") if "mail" not in path.name] == [
+        f"snapshot.alerts-{key}"
+    ]
+
+
+@in_virtual_time
 async def test_a_failed_run_is_repeated_with_growing_pauses_and_its_texts_are_limited():
     async with machines(1) as (machine,):
         machine.launcher.scripts["mail"] = Script(status=1)
