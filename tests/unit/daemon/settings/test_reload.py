@@ -251,6 +251,35 @@ async def test_tags_and_keys_follow_the_settings_and_changes_by_clients_are_kept
             assert (await client.list_keys()).primaries == {old: 1}
 
 
+OLD_KEY = f'encryption.key = "{KEY}"\n'
+NEW_KEY = 'encryption.key = "EBESExQVFhcYGRobHB0eHw=="\n'
+PERMISSIVE = "encryption.verify_incoming = false\nencryption.verify_outgoing = false\n"
+
+
+@pytest.mark.parametrize(
+    ("has_peer", "texts", "advice"),
+    [
+        (True, [OLD_KEY, NEW_KEY], "restore the old key"),
+        (True, ["", NEW_KEY], "set verify_incoming and verify_outgoing to false"),
+        (True, ["", NEW_KEY + PERMISSIVE], None),
+        (True, [OLD_KEY, NEW_KEY, OLD_KEY], None),
+        (True, [OLD_KEY, ""], None),
+        (False, [OLD_KEY, NEW_KEY], None),
+    ],
+)
+@in_real_time
+async def test_a_reload_warns_if_its_key_cuts_the_node_off(tmp_path, has_peer, texts, advice):
+    async with running(tmp_path, texts[0]) as daemon, running(tmp_path, texts[0], "bob") as peer:
+        async with daemon.client() as client, peer.client() as other:
+            if has_peer:
+                await client.join([f"127.0.0.1:{(await other.members())[0].port}"])
+            assert len(await client.members()) == 1 + has_peer
+        for text in texts[1:]:
+            daemon.write(text)
+            changes = await daemon.running.reloader.reload()
+        assert [advice in text for text in changes.warnings if "cut off" in text] == ([True] if advice else [])
+
+
 @in_real_time
 async def test_settings_that_cannot_be_stored_are_not_applied_until_the_next_reload(tmp_path, monkeypatch):
     monkeypatch.setenv("STATE_DIRECTORY", str(tmp_path))
