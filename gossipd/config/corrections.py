@@ -17,6 +17,7 @@ MILLISECONDS_MIN = 100
 """A smaller number without a unit is not taken for milliseconds, unless the default is below a second."""
 MILLISECONDS_FACTOR = 50
 """Neither is a number that is less than this many times the default."""
+_FREE_TEXT = "run=|labels=|seeds=exec:"  # These values may contain any line, as may those in tags and meta.
 _COMMAND = "args cmd command exec script shell"
 _FOREIGN_KEYS = {
     SERVICE: {
@@ -88,6 +89,19 @@ def cause_suffix(value_type: ValueType, value: object) -> str:
                 return f"; {advice}"
     defect = value_type.defect(value)
     return f"; {defect}" if defect else ""
+
+
+def swallowed_secret(key: str, value: object) -> str:
+    """Return the name of a secret setting whose line stands inside a multi-line string in `value`, or "".
+
+    Misplaced quotes cause that. Any error, log line or packet with such a value would reveal the secret.
+    """
+    for item in value if isinstance(value, list) else [value]:
+        if isinstance(item, str) and "\n" in item and not re.match(_FREE_TEXT, f"{key}={item}"):
+            secrets = "|".join(name for table in TABLES.values() for name, setting in table.items() if setting.secret)
+            if match := re.search(rf"""\n[ \t]*(?:\w+\.)?({secrets})[ \t]*=[ \t]*["']""", item):
+                return match[1]
+    return ""
 
 
 def value_warning(setting: Setting, value: object, *, is_json: bool = False) -> str:

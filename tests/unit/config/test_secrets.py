@@ -57,6 +57,41 @@ def test_no_error_in_serfs_json_shows_a_secret(tmp_path, name):
         assert_hidden(tmp_path / "x.json", places, "", key)
 
 
+@pytest.mark.parametrize("form", ['"""@"""', '["""@"""]'])
+def test_a_string_that_has_swallowed_a_secret_is_refused_without_being_quoted(tmp_path, form):
+    path = tmp_path / "x.toml"
+    value = form.replace("@", f'x\n[api]\ntoken = "{VALUE}"\n')
+    for section, table in SETTINGS.items():
+        for key in table:
+            path.write_text(f"[{section}]\n{key} = {value}")
+            with pytest.raises(ConfigError) as caught:
+                load([str(path)])
+            assert "Zq9" not in str(caught.value) and "the line that sets token" in str(caught.value)
+
+
+def test_an_error_quotes_no_string_of_several_lines(tmp_path):
+    path = tmp_path / "x.toml"
+    path.write_text(f'[log]\nlevel = """x\n{VALUE}"""\nformat = """x\n"""')
+    with pytest.raises(ConfigError) as caught:
+        load([str(path)])
+    assert "Zq9" not in str(caught.value) and r"not 'x\n'" in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '[[handler]]\non = ["user"]\nrun = """@"""',
+        '[[service]]\nname = "web"\nport = 80\nlabels = ["""@"""]\nmeta.a = """@"""',
+        '[join]\nseeds = ["""exec:/bin/@"""]',
+        '[node.tags]\na = """@"""',
+    ],
+)
+def test_a_script_or_a_free_text_may_assign_a_token(tmp_path, text):
+    path = tmp_path / "x.toml"
+    path.write_text(text.replace("@", 'true\ntoken="abc"\n'))
+    assert not load([str(path)]).notices
+
+
 def test_the_declaration_is_all_that_a_new_secret_needs(tmp_path, new_secret):
     path = tmp_path / "x.toml"
     assert_hidden(path, PLACES, "log", "pin")
