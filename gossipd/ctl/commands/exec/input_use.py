@@ -43,6 +43,7 @@ _FILTERS = {
     "sort": ("k:t:", 0),
 }
 _FLAGS = string.printable.replace(":", "")  # Any other option, short or long, counts as one without a value.
+_NOT_FOR_GETOPT = r"(?s)^-(-.+|\d.*)"  # long options, and counts with a unit, as in `tail -1c`
 _DASH_AS_VALUE = r"--(output|regexp|[\w-]*(delim|sep)\w*) -"  # After any other long option, "-" is an operand.
 # With these arguments, a filter may need no input, whatever its operands are.
 _NO_FILTER = rf"awk .*BEGIN|dd .*if=(?!{_INPUT_NAME})|jq.* --?\w*n|grep.* -(\w*[rR]|-\S*rec)|.* --(help|version|files0)"
@@ -158,7 +159,7 @@ def _reads_input(program: str, arguments: list[str]) -> bool:
     with_value, first_file = _FILTERS[program]
     words = [word for last, word in pairwise(["", *arguments]) if not re.fullmatch(_DASH_AS_VALUE, f"{last} {word}")]
     try:
-        options, operands = gnu_getopt([re.sub("(?s)^--.+", "-?", word) for word in words], with_value + _FLAGS)
+        options, operands = gnu_getopt([re.sub(_NOT_FOR_GETOPT, "-?", word) for word in words], with_value + _FLAGS)
     except GetoptError:
         return False
     named = [option for option, _ in options if option[1] in with_value]

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import os
+import re
 import stat
 
 from gossipd.files.links import LINKS_MAX, locate, resolve
@@ -13,9 +15,18 @@ NEW_FILE_MODE = 0o666
 
 def save(path: str, content: bytes, in_place: bool = False) -> None:
     """Write `content` to a file, device or pipe. All names of a file get the content. Raises OSError."""
-    resolve(path)  # Another user's link must not lead to one of this process's descriptors either.
-    if (descriptor := _own_descriptor(path)) is not None:
-        with open(descriptor, "wb", closefd=False) as file:
+    link = _descriptor_link(path)
+    is_pipe = bool(link) and os.readlink(link).startswith("pipe:")  # Only the kernel can follow such a link.
+    # Another user's link must not lead to a descriptor either. Their process's pipe may be named directly.
+    resolve(os.path.dirname(path) if is_pipe and link == path else path)
+    if link and os.path.realpath(os.path.dirname(link)) == os.path.realpath("/proc/self/fd"):
+        with open(int(os.path.basename(link)), "wb", closefd=False) as file:
+            file.write(content)
+        return
+    if is_pipe:
+        with open(os.open(link, os.O_WRONLY | os.O_NOCTTY), "wb") as file:
+            if not stat.S_ISFIFO(os.fstat(file.fileno()).st_mode):
+                raise OSError(errno.ESTALE, "it is no longer a pipe")
             file.write(content)
         return
     with locate(path) as location:
@@ -29,13 +40,13 @@ def save(path: str, content: bytes, in_place: bool = False) -> None:
     write_file(path, content, NEW_FILE_MODE, in_place=in_place)
 
 
-def _own_descriptor(path: str) -> int | None:
-    """Return the file descriptor that a path such as /dev/stdout or /dev/fd/3 stands for, or None."""
+def _descriptor_link(path: str) -> str:
+    """Return the link in a directory /proc/PID/fd to which a path such as /dev/stdout leads, or ""."""
     for _ in range(LINKS_MAX):
         if not os.path.islink(path):
             break
-        directory, name = os.path.split(path)
-        if os.path.realpath(directory) == os.path.realpath("/proc/self/fd"):
-            return int(name)
+        directory = os.path.dirname(path)
+        if re.fullmatch(r"/proc/\d+(/task/\d+)?/fd", os.path.realpath(directory)):
+            return path
         path = os.path.join(directory, os.readlink(path))
-    return None
+    return ""

@@ -28,7 +28,7 @@ from gossipd.ctl.commands.exec.input_use import NESTING_MAX, InputUse, find_inpu
         *("flock -n lock cat >f", "chroot --userspec app /srv/test tee f", "names=(); cat >f"),
         *("base64 --decode - -i >f", "gzip --best - -c >f", "cat --number - a >f", "cut --delimiter - -f 2 >f"),
         *("grep --invert-match x >f", "sort --unique /dev/stdin a >f", "sort --unique - a >f"),
-        *("sort a --unique - >f", "head --quiet - a >f", "jq . a --raw-output - >f"),
+        *("tail -1c >f", "gzip -9c >f", "sort a --unique - >f", "head --quiet - a >f", "jq . a --raw-output - >f"),
         *(
             command.format(path)
             for command in ("dd if={} of=f", "dd if={} >f", "tar xf {}", "tar -x --file={}", "cp {} f", "cat a {} >f")
@@ -56,6 +56,7 @@ def test_a_script_that_ignores_its_input(script):
 @pytest.mark.parametrize(
     "script",
     [
+        *("tail -1c a >f", "head -20c a >f", "tail -5 a >f", "grep -3 x a >f"),
         *("./deploy", "date; psql", "sh", "sudo -s", "cat", "cat >/dev/null", "cat | wc -c", "echo $(head -1) >f"),
         *("tar xzf a", "tee /dev/null", "chroot /srv/test psql", "dd if=a of=f", "tar cf - d >f", "tar -x -f a"),
         *("exec > >(tee log); date", "#!/usr/bin/python3\ntee = 1", "while read x; do echo $x; done"),

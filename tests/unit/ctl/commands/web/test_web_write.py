@@ -7,6 +7,7 @@ import json
 import os
 import re
 import stat
+import subprocess
 from base64 import b64encode
 from hashlib import sha256
 from pathlib import Path
@@ -172,6 +173,14 @@ def test_standard_output_is_written_where_it_stands(capfd):
     save("/dev/stdout", b"page")
     os.write(1, b" after")
     assert capfd.readouterr().out == "before page after"
+
+
+@pytest.mark.parametrize("is_through_link", [False, True])
+def test_the_pipe_of_another_process_is_written(tmp_path, is_through_link):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        (tmp_path / "link").symlink_to(f"/proc/{process.pid}/fd/1")
+        save(str(tmp_path / "link") if is_through_link else f"/proc/{process.pid}/fd/1", b"page")
+        assert process.communicate(b" after")[0] == b"page after"
 
 
 def test_a_named_pipe_stays_a_pipe(tmp_path):
