@@ -7,7 +7,6 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from gossipd.client.blocking import RollingRun
-from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.model.services.tags import Announcement
 
 
@@ -76,9 +75,6 @@ class Observer:
 
     def on_batch(self, number: int, total: int) -> None:
         """The query is about to be sent to a batch. The first one has the number 1."""
-
-    def on_batch_done(self, batch: list[str], summary: QuerySummary, is_last: bool) -> None:
-        """A batch has succeeded, and its pause comes next. After the last one, `summary` lacks only `not_back`."""
 
     def on_piece(self, number: int) -> None:
         """A piece of a copied file is about to be sent. The number 0 follows the last one."""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from time import monotonic, sleep
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Query, TimedOut
+from gossipd.client.daemon_state import DaemonState
 from gossipd.client.operations.plan import Plan
 from gossipd.client.operations.query_progress import Observer, Obstacle, Step, Unready
 from gossipd.client.operations.query_sender import QuerySender
@@ -22,14 +24,22 @@ PAUSE_POLL_INTERVAL_S = 1.0  # during a pause, how often to test the connection,
 REJOIN_S = 10.0  # how long a restarted daemon gets to find the members of the next batch again
 REJOIN_POLL_INTERVAL_S = 0.1
 
+AfterOwnBatch = Callable[[QuerySummary, bool], None]
+"""Gets the results so far when the daemon's own node has succeeded in a paced run, before the pause that follows.
 
-def run_in_batches(sender: QuerySender, targets: Targets, plan: Plan, observer: Observer) -> QuerySummary:
+The second argument is True if that was the last batch. The summary then lacks only the members that are not back.
+"""
+
+
+def run_in_batches(
+    sender: QuerySender, targets: Targets, plan: Plan, observer: Observer, after_own_batch: AfterOwnBatch | None = None
+) -> QuerySummary:
     """Query the live targets, and stop after a batch in which a member does not succeed, or does not come back.
 
     Raises ClientError or SigningError if the run fails before any member has acknowledged. A later
     error, and a KeyboardInterrupt, become the `interruption` of the result.
     """
-    summary = _RollingRun(sender, targets, plan, observer).run() if targets.alive else QuerySummary()
+    summary = _RollingRun(sender, targets, plan, observer, after_own_batch).run() if targets.alive else QuerySummary()
     summary.add_not_alive(targets, is_rolling=True)
     return summary
 
@@ -38,18 +48,32 @@ def preview_batches(sender: QuerySender, targets: Targets, plan: Plan, observer:
     """Return the batches of a run that would start now, which must have live targets. Raises ClientError."""
     connection = RollingConnection(sender, observer)
     readiness = None if plan.wait_s is None else Readiness(connection, targets.alive, plan, observer)
-    return choose_batches(sender.client, targets, plan, readiness, observer)
+    return choose_batches(_own_name(sender.client, plan), targets, plan, readiness, observer)
+
+
+def _own_name(client: Client, plan: Plan) -> str | None:
+    """Return the name of the daemon's node, or None if the run is not paced, and treats it like any other."""
+    return DaemonState(client.stats()).name if plan.is_paced else None
 
 
 class _RollingRun:
     """The state of one run that has live targets."""
 
-    def __init__(self, sender: QuerySender, targets: Targets, plan: Plan, observer: Observer) -> None:
+    def __init__(
+        self,
+        sender: QuerySender,
+        targets: Targets,
+        plan: Plan,
+        observer: Observer,
+        after_own_batch: AfterOwnBatch | None,
+    ) -> None:
         """Select the key."""
         self._sender = sender
         self._targets = targets
         self._plan = plan
         self._observer = observer
+        self._after_own_batch = after_own_batch
+        self._own_name: str | None = None  # in a paced run
         self._signer = Signer(sender, targets.tags, VALID_MAX_S, observer) if sender.request.is_signed else None
         self._batches: list[list[str]] = []
         self._names = targets.alive  # in the order of the batches, once those are known
@@ -85,7 +109,8 @@ class _RollingRun:
         self._synced_client = self._sender.client
         if self._plan.is_paced and self._targets.expected_back:
             self._observer.on_members_left_out(self._targets.expected_back)
-        self._batches = choose_batches(self._sender.client, self._targets, self._plan, self._readiness, self._observer)
+        self._own_name = _own_name(self._sender.client, self._plan)
+        self._batches = choose_batches(self._own_name, self._targets, self._plan, self._readiness, self._observer)
         self._names = [name for batch in self._batches for name in batch]
 
     def _run_batches(self) -> None:
@@ -94,9 +119,9 @@ class _RollingRun:
             if not self._get_ready(batch) or not self._send(batch, number):
                 return
             is_last = number == len(self._batches)
-            if is_last:
+            if self._after_own_batch and self._own_name in batch:
                 self._summary.add_not_alive(self._targets, is_rolling=True)
-            self._observer.on_batch_done(batch, self._summary, is_last)
+                self._after_own_batch(self._summary, is_last)
             if self._plan.pause_s and (readiness or not is_last):
                 self._pause(self._plan.pause_s)
             if readiness and not readiness.wait_for_batch(batch):

@@ -14,8 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from gossipd.client.blocking import Client
-from gossipd.client.daemon_state import DaemonState
 from gossipd.client.operations.plan import Plan
 from gossipd.client.operations.query_progress import Hold, Observer
 from gossipd.client.operations.readiness import Readiness
@@ -24,10 +22,9 @@ from gossipd.model.services.tags import ServiceState
 
 
 def choose_batches(
-    client: Client, targets: Targets, plan: Plan, readiness: Readiness | None, observer: Observer
+    own_name: str | None, targets: Targets, plan: Plan, readiness: Readiness | None, observer: Observer
 ) -> list[list[str]]:
     """Return the batches of the live targets, and report what is unusual about them. Raises ClientError."""
-    own_name = DaemonState(client.stats()).name if plan.is_paced else None
     alive = set(targets.alive)
     names = [name for name in targets.nodes if name in alive] if plan.keeps_order and targets.nodes else sorted(alive)
     down, ignored = _services_not_up(readiness) if readiness else ({}, {})

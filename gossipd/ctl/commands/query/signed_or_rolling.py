@@ -22,6 +22,7 @@ from gossipd.ctl.commands.query.signing_advice import list_keys, signing_failure
 from gossipd.ctl.commands.query.step_messages import StepMessages
 from gossipd.ctl.commands.query.views import View, write_pieces
 from gossipd.ctl.text.output import warn, warn_verbatim
+from gossipd.ctl.text.progress import Progress
 
 
 class SignedOrRollingQuery(PlainQuery):
@@ -51,16 +52,17 @@ class SignedOrRollingQuery(PlainQuery):
 
     def _run_operation(self, targets: Targets) -> QuerySummary:
         if plan := self._options.plan:
-            return run_in_batches(self._sender, targets, plan, StepMessages(self._reporter, self._show_results_so_far))
+            return run_in_batches(self._sender, targets, plan, StepMessages(self._reporter), self._show_so_far)
         return run_signed(self._sender, targets, StepMessages(self._reporter))
 
-    def _show_results_so_far(self, summary: QuerySummary, is_last: bool) -> None:
+    def _show_so_far(self, summary: QuerySummary, is_last: bool) -> None:
         """Print what is known, because the script has run on this machine, and may be about to reboot it."""
-        if is_last and self._view.can_finish_early:
-            self._has_finished_early = True
-            super()._show_results(summary)
-        else:
-            self._view.flush(summary)
+        with Progress(None):
+            if is_last and self._view.can_finish_early:
+                self._has_finished_early = True
+                super()._show_results(summary)
+            else:
+                self._view.flush(summary)
 
     def _show_results(self, summary: QuerySummary) -> None:
         if not self._has_finished_early:

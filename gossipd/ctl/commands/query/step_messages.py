@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from gossipd.base.text import format_duration, printable
 from gossipd.client.blocking import RollingRun
 from gossipd.client.operations.query_progress import Observer, Obstacle, Step, Unready
-from gossipd.client.operations.query_summary import QuerySummary
 from gossipd.client.operations.readiness import SETTLE_S
 from gossipd.ctl.commands.query.reporter import Reporter
 from gossipd.ctl.commands.query.views import clause
@@ -35,15 +34,10 @@ _STEPS = {
 
 
 class StepMessages(Observer):
-    """Shows the steps of one query over the progress message of its `reporter`.
+    """Shows the steps of one query over the progress message of its `reporter`."""
 
-    In a paced run, `after_own_batch` is called with the summary and `is_last` once the daemon's own node has succeeded.
-    """
-
-    def __init__(self, reporter: Reporter, after_own_batch: Callable[[QuerySummary, bool], None] | None = None) -> None:
+    def __init__(self, reporter: Reporter) -> None:
         self._reporter = reporter
-        self._after_own_batch = after_own_batch
-        self._own_name: str | None = None
         self._short_names = shorten_names(map(printable, reporter.names), NAME_WIDTH)
         self._unready: list[Unready] | None = None  # from the latest poll of the current wait
         self.holds: list[Hold] = []
@@ -76,11 +70,6 @@ class StepMessages(Observer):
     def on_batch(self, number: int, total: int) -> None:
         self._reporter.batch_label = f"batch {number} of {total}"
 
-    def on_batch_done(self, batch: list[str], summary: QuerySummary, is_last: bool) -> None:
-        if self._after_own_batch and self._own_name in batch:
-            with Progress(None):
-                self._after_own_batch(summary, is_last)
-
     def on_poll(self, unready: list[Unready]) -> None:
         self._unready = unready
 
@@ -91,7 +80,6 @@ class StepMessages(Observer):
             warn(f"waiting up to {format_duration(wait_s)} for {first.node}{more}: {describe_unready(first)}")
 
     def on_own_node(self, name: str, is_last: bool) -> None:
-        self._own_name = name
         if is_last:
             _warn(
                 f"note: {name} comes last, because this command runs through it. If the script shuts it down, "
