@@ -28,7 +28,7 @@ from tests.support.serf import replay
 EARLIER = ROOT / "tests/vectors/earlier"
 FIRST_KEY, SECOND_KEY = "AAECAwQFBgcICQoLDA0ODw==", "EBESExQVFhcYGRobHB0eHw=="
 AUTH_KEY = "secret"
-RECORDED_AT = {"0.2": 1798801098, "0.3": 1798954084}  # the Unix time at which each state was complete
+RECORDED_AT = {"0.2": 1798801098, "0.3": 1798954084, "0.4": 1799086504}  # when each state was complete
 
 
 def exit_status(line: str) -> int:
@@ -50,7 +50,7 @@ def test_command_lines_are_accepted(monkeypatch, tmp_path, capfd):
     assert [f"{exit_status(line.partition(' ')[2])} {line.partition(' ')[2]}" for line in expected] == expected
 
 
-@pytest.mark.parametrize("name", ["settings.toml", "settings-0.2.toml", "settings-0.3.toml"])
+@pytest.mark.parametrize("name", ["settings.toml", *(f"settings-{version}.toml" for version in RECORDED_AT)])
 def test_settings_are_accepted(capfd, name):
     assert exit_status(f"gossipd --check --config {EARLIER}/{name}") == 0, capfd.readouterr().err
 
@@ -158,7 +158,7 @@ def node_of(version, lab, monkeypatch, age_s=0):
     state = shutil.copytree(EARLIER / "state" / version, lab.directory / "state")
     state.chmod(0o700)
     shift_s = int(time.time()) - age_s - RECORDED_AT[version]
-    seconds = re.compile(rb"\b1798\d{6}(?=(\d{3})?\b)")  # Milliseconds may follow.
+    seconds = re.compile(rb"\b179[89]\d{6}(?=(\d{3})?\b)")  # Milliseconds may follow.
     for path in state.iterdir():
         path.write_bytes(seconds.sub(lambda match: b"%d" % (int(match[0]) + shift_s), path.read_bytes()))
         path.chmod(0o600)
@@ -244,3 +244,21 @@ def test_the_waiting_run_the_failed_job_and_the_open_incident_of_0_3_take_effect
     assert wait_until(backups.read_text, "only the new date has a run") == "2027-01-04\n"
     wait_until(lambda: '"state": "over"' in alerts.read_text(), "the all-clear is sent", 120)
     assert {json.loads(line)["id"] for line in alerts.read_text().splitlines()} == {"d5f9396ba7bc5477"}
+
+
+def test_the_jobs_the_missing_services_and_the_withheld_member_of_0_4_are_restored(lab, monkeypatch):
+    agent, before = node_of("0.4", lab, monkeypatch)
+    jobs = json.loads(agent.ctl("jobs", "--json")[1])["jobs"]
+    assert [(job["name"], job["state"], job["overdue_s"], job["last_start"]["member"]) for job in jobs] == [
+        ("backup", "succeeded", 26 * 3600, "web1"),
+        ("report", "failed", None, "web2"),
+    ]
+    with agent.client() as client:  # The directory of the lists is gone, as after a boot.
+        assert [(one.name, one.port, one.reason) for one in client.services() if one.member == "web1"] == [
+            ("blog", 8081, "exited"),
+            ("shop", 8080, "exited"),
+        ]
+    agent.signal(signal.SIGTERM)
+    agent.wait_for_exit()
+    assert replay((lab.directory / "state/snapshot").read_bytes()).withheld == before.withheld == {"old9"}
+    assert not re.search(r"(?m)^\S+ (warning|error) .*(snapshot|state/)", agent.log_text())
