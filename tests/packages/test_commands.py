@@ -276,6 +276,7 @@ def test_the_rolling_reboot_waits_for_a_machine_without_services_and_ends_with_t
         wait_until(lb.awaits_boot, output, WITHIN_S)
         lb.boot()
         assert fleet.reboots == [("web1", {"web1"})] and "lb comes last" in output, output
+        assert "ok             2  lb,web1" in output, output
         # web1 has seen lb leave since its own boot.
         web1.run("journalctl --boot -u gossipd --grep 'member-leave name=lb '")
     finally:

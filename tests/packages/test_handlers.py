@@ -113,6 +113,17 @@ def test_events_that_wait_for_a_handler_survive_a_restart(machine: Machine):
     machine.wait("test $(wc -l </root/slow) = 3", 15)
 
 
+def test_events_that_wait_for_a_handler_survive_an_edit(machine: Machine):
+    handler = '[[handler]]\non = ["user:edit"]\nuser = "root"\nrun = "{}"\n'.format
+    machine.write("/etc/gossipd/edit.toml", handler("cat >>/root/edit; until test -e /run/edited; do sleep 0.1; done"))
+    machine.run("systemctl reload gossipd; for i in 1 2 3; do gossipctl event --no-coalesce edit v$i; done")
+    machine.wait("grep v1 /root/edit", 10)
+    machine.write("/etc/gossipd/edit.toml", handler("sed s/^/new-/ >>/root/edit"))
+    machine.run("systemctl reload gossipd; touch /run/edited")
+    machine.wait("grep v3 /root/edit", 10)
+    assert machine.run("cat /root/edit").split() == ["v1", "new-v2", "new-v3"]
+
+
 def test_a_handler_runs_when_its_own_machine_is_switched_off(machine: Machine):
     machine.run("systemctl stop gossipd-handlers.service")  # the service also exits by itself when idle
     # This stands for a separate /var, which the shutdown is going to unmount.
