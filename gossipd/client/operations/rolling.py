@@ -119,10 +119,11 @@ class _RollingRun:
             if not self._get_ready(batch) or not self._send(batch, number):
                 return
             is_last = number == len(self._batches)
-            if self._after_own_batch and self._own_name in batch:
+            goes_on = readiness is not None or not is_last
+            if self._after_own_batch and self._own_name in batch and goes_on:
                 self._summary.add_not_alive(self._targets, is_rolling=True)
                 self._after_own_batch(self._summary, is_last)
-            if self._plan.pause_s and (readiness or not is_last):
+            if self._plan.pause_s and goes_on:
                 self._pause(self._plan.pause_s)
             if readiness and not readiness.wait_for_batch(batch):
                 return

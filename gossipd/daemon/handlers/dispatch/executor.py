@@ -126,12 +126,12 @@ class Executor:
         result: ProcessResult | None = not_run("internal error")  # This remains if the guard catches an exception.
         has_waited = False
         try:
-            async with ticket as current_handler, self._control_slots if _is_control(handler, event) else self._slots:
+            async with ticket as launch, self._control_slots if _is_control(handler, event) else self._slots:
                 has_waited = True
                 if on_start:
                     on_start()
                 with self._engine.guard:
-                    result = await self._run_now(current_handler, event, record, job)
+                    result = await self._run_now(handler, launch, event, record, job)
         except trio.Cancelled:
             if self._stopping and not has_waited:
                 self._never_started += 1
@@ -139,10 +139,15 @@ class Executor:
         return result
 
     async def _run_now(
-        self, current_handler: Callable[[], Handler], event: HandlerEvent, record: RecordStart | None, job: Job | None
+        self,
+        handler: Handler,
+        launch: Callable[[], Handler],
+        event: HandlerEvent,
+        record: RecordStart | None,
+        job: Job | None,
     ) -> ProcessResult | None:
         """Save the snapshot, start the script and wait for it. Log and count whatever happens."""
-        handler = current_handler()
+        is_removed = False
         finish = None  # This is set once the script has started.
         token = job.new_token() if job else b""
         try:
@@ -155,7 +160,8 @@ class Executor:
             stdin = await _standard_input_in_slices(event)
             if not record:  # Without this, a script that reboots the machine could run again after the boot.
                 await self._save_snapshot()
-            handler = current_handler()
+            handler = launch()
+            is_removed = self._launcher.outlives_daemon and not self.faults.of(handler).number
             if isinstance(event, QueryEvent):
                 handler = self._with_current_signers(handler, event)
                 finish = await self._launcher.start(handler, environment, stdin, event.token, self._claim(event))
@@ -174,6 +180,8 @@ class Executor:
                     await self._launcher.discard_result(token)
             return result
         except HandlerError as error:
+            if is_removed and type(error) is HandlerError:  # The service's refusal would advise another reload.
+                error = HandlerError("a reload has removed this handler")
             self._report_error("failed" if finish else "not started", handler, event, error)
             if job and (handler.unique or not isinstance(error, ServiceStopped)):
                 await job.note_error()
@@ -273,10 +281,7 @@ class Executor:
         else:
             self._engine.count("handler failures")
             self.faults.of(handler).note_error(event, error)
-            reason = str(error)
-            if self._launcher.outlives_daemon and not self.faults.of(handler).number:
-                reason = "a reload has removed this handler"  # The service would advise that reload.
-            log.warning("handler %s %s error=%r", summary, describe_run(handler, event), reason)
+            log.warning("handler %s %s error=%r", summary, describe_run(handler, event), str(error))
 
     def _warn_of_near_timeout(self, handler: Handler, event: HandlerEvent) -> None:
         """Warn that a running script has used most of its timeout, unless that was logged for it recently."""

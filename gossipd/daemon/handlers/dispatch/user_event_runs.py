@@ -30,6 +30,7 @@ class UserRuns:
     def __init__(self, engine: Engine, save_snapshot: SaveSnapshot) -> None:
         self._engine = engine
         self._runs = engine.node.host.handler_runs
+        self._handlers: dict[HandlerRun, Handler] = {}  # Several handlers may have the same digest.
         self._save_snapshot = save_snapshot
         self._rejoin_deadline = trio.current_time() + REJOIN_WAIT_S
 
@@ -49,18 +50,19 @@ class UserRuns:
                 yield handler, run.event
 
     def add(self, handler: Handler, event: UserEvent) -> HandlerRun:
-        return self._runs.add(event, _digest(handler))
+        run = self._runs.add(event, _digest(handler))
+        self._handlers[run] = handler
+        return run
 
     def hand_over(self, edited: Mapping[Handler, Handler]) -> None:
         """Record the runs of each edited handler under its new form, which the next daemon will have."""
-        digests = [(old, _digest(old), _digest(new)) for old, new in edited.items()]
-        for run in self._runs.unfinished():
-            for handler, old, new in digests:
-                if run.handler == old and handler.matches(run.event):
-                    self._runs.set_handler(run, new)
-                    break
+        for run, handler in self._handlers.items():
+            if successor := edited.get(handler):
+                self._handlers[run] = successor
+                self._runs.set_handler(run, _digest(successor))
 
     def finish(self, run: HandlerRun) -> None:
+        del self._handlers[run]
         self._runs.remove(run)
 
     def log_stop_summary(self) -> None:

@@ -19,8 +19,9 @@ run starts when it is at the head of all of them. Any two runs have the same ord
 there is no deadlock. A run that finishes or is cancelled removes only itself. Cancelling a waiting run therefore never
 lets its successors overtake the runs ahead of it.
 
-When a reload edits a handler, its waiting runs keep their order and take the key of the new script. A run that has
-started holds the keys of both scripts, so that the new one does not overtake it.
+When a reload edits a handler, its waiting runs keep their order and take the keys of its new form. A script for which
+they were waiting gets the key of the new script too, so that they do not overtake it. If nothing waits, the new script
+is free to run, because the edit may be the repair of one that hangs.
 
 The daemon and the handler service each have a `RunOrder`. The one in the service preserves the order across a
 restart of the daemon.
@@ -28,7 +29,7 @@ restart of the daemon.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
 
@@ -42,7 +43,7 @@ LONG_WAIT_S = 30.0
 Ticket = AbstractAsyncContextManager[Callable[[], Handler]]
 """A run's place in the order. Entering it waits for the runs ahead, and leaving it releases the runs behind.
 
-It yields a function that returns the run's handler, which `hand_over` may have replaced.
+It yields a function to call just before the script starts. That returns the handler, which may have been edited.
 """
 
 
@@ -51,11 +52,17 @@ class _Run:
     """A run that is waiting or executing."""
 
     handler: Handler
+    members: Collection[str] | None
     keys: list[Hashable]
     queued_at: float  # This and `started_at` are on trio's clock.
     started_at: float  # This equals `queued_at` until the run starts.
     blocked_queues: int = 0  # Another run is ahead of this one in this many queues.
     ready: trio.Event = field(default_factory=trio.Event)  # This is set when `blocked_queues` first is zero.
+    is_launched: bool = False
+
+    def launch(self) -> Handler:
+        self.is_launched = True
+        return self.handler
 
     @property
     def is_waiting(self) -> bool:
@@ -90,7 +97,8 @@ class RunOrder:
         enter the ticket and run the script inside it, or later runs wait forever.
         """
         now = trio.current_time()
-        run = _Run(handler, _keys(handler, members), queued_at=now, started_at=now)
+        members = None if members is None else tuple(members)
+        run = _Run(handler, members, _keys(handler, members), queued_at=now, started_at=now)
         self._runs[run] = None
         self._append(run)
         return self._ticket(run)
@@ -103,13 +111,17 @@ class RunOrder:
             run.ready.set()
 
     def hand_over(self, edited: Mapping[Handler, Handler]) -> None:
-        """Give the runs of each edited handler to its new form, and build the queues again."""
+        """Give the runs whose scripts have not started to the new form of their handlers, and rebuild the queues."""
+        for run in self._runs:
+            if not run.is_launched and (successor := edited.get(run.handler)):
+                ahead = [self._queues[key][0] for key in run.keys]
+                run.handler = successor
+                run.keys = _keys(successor, run.members)
+                for other in ahead:
+                    if other.is_launched:
+                        other.keys = [*dict.fromkeys(other.keys + run.keys[:1])]
         self._queues.clear()
         for run in sorted(self._runs, key=lambda run: run.is_waiting):
-            if successor := edited.get(run.handler):
-                run.handler = successor
-                kept = run.keys[1:] if run.is_waiting else run.keys
-                run.keys = [*dict.fromkeys(_keys(successor, None) + kept)]
             self._append(run)
 
     def would_wait(self, handler: Handler, members: Iterable[str] | None) -> bool:
@@ -139,7 +151,7 @@ class RunOrder:
                     self._on_long_wait(run.handler.script, blocker.handler.script)
                 await run.ready.wait()
             run.started_at = trio.current_time()
-            yield lambda: run.handler
+            yield run.launch
         finally:
             self._remove(run)
 

@@ -259,7 +259,7 @@ PERMISSIVE = "encryption.verify_incoming = false\nencryption.verify_outgoing = f
 @pytest.mark.parametrize(
     ("has_peer", "texts", "advice"),
     [
-        (True, [OLD_KEY, NEW_KEY], "restore the old key"),
+        (True, [OLD_KEY, NEW_KEY], "gossipctl keys use"),
         (True, ["", NEW_KEY], "set verify_incoming and verify_outgoing to false"),
         (True, ["", NEW_KEY + PERMISSIVE], None),
         (True, [OLD_KEY, NEW_KEY, OLD_KEY], None),

@@ -58,10 +58,11 @@ class JsonView(View):
             self._arrivals.append(arrival)
 
     def flush(self, summary: QuerySummary) -> None:
-        warn(
-            f"note: the script has succeeded on {names_in_sentence(summary.answered + summary.done)}. The document "
-            "follows at the end of the run, whereas -o jsonl prints each result before this machine can shut down"
-        )
+        if names := summary.answered + summary.done:
+            warn(
+                f"note: the script has succeeded on {names_in_sentence(names)}. The document follows at the end of "
+                "the run, whereas -o jsonl prints each result before this machine can shut down"
+            )
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
         write_pieces(self._document({**_summary_record(summary), "duration_ms": duration_ms}))

@@ -107,3 +107,57 @@ async def test_the_log_advises_no_reload_for_a_handler_that_a_reload_has_removed
         launcher.scripts["a"] = Script(error=HandlerError("run: systemctl reload gossipd"))
         await trio.sleep(100)
     assert "has removed this handler" in caplog.text and "systemctl" not in caplog.text
+
+
+@in_virtual_time
+async def test_an_error_of_a_script_that_started_before_its_edit_is_logged(caplog):
+    class Failing(FakeLauncher):
+        outlives_daemon = True
+
+        async def start(self, *arguments):
+            await trio.sleep(2)
+            raise HandlerError("the real cause")
+
+    engine = an_engine()
+    async with running(engine, A, launcher=Failing()) as dispatcher:
+        emit(engine, user("1"))
+        await trio.sleep(1)
+        dispatcher.replace([B])
+        await trio.sleep(2)
+    assert "the real cause" in caplog.text
+
+
+@in_virtual_time
+async def test_a_repaired_script_runs_at_once_if_nothing_waits_for_the_old_one():
+    engine, launcher = an_engine(), slow_launcher()
+    async with running(engine, A, launcher=launcher) as dispatcher:
+        emit(engine, user("1"))
+        await trio.sleep(1)
+        dispatcher.replace([B])
+        emit(engine, user("2"))
+        await trio.sleep(100)
+    assert (runs(launcher), launcher.starts()) == ("a1 b2", [0, 1])
+
+
+@in_virtual_time
+async def test_a_queue_that_an_edit_adds_applies_to_the_waiting_events():
+    engine, launcher = an_engine(), slow_launcher()
+    async with running(engine, A, B, launcher=launcher) as dispatcher:
+        emit(engine, user("1"), user("2"))
+        await trio.sleep(1)
+        dispatcher.replace([replace(A, queue="q"), replace(B, queue="q")])
+        await trio.sleep(100)
+    assert launcher.starts() == [0, 0, 10, 20]
+
+
+@in_virtual_time
+async def test_another_handler_with_the_same_script_keeps_its_event_across_a_restart():
+    engine, second = an_engine(), FakeLauncher()
+    edited = [table("b", ("user", "x")), A]
+    async with running(engine, table("a", ("user", "x")), A, launcher=slow_launcher()) as dispatcher:
+        emit(engine, user("1"), user("x"))
+        await trio.sleep(1)
+        dispatcher.replace(edited)
+    async with running(engine, *edited, launcher=second):
+        await trio.sleep(100)
+    assert sorted(runs(second).split()) == ["ax", "bx"]
