@@ -70,7 +70,7 @@ class Findings:
             if path.finding is not None and not self._holds(path, path.finding, now):
                 path.finding = None
             if path.finding is None and now > path.touched + self._kept_s():
-                del self._tester.paths[name]
+                self._tester.drop_path(name)
         self._seen_running = {name: at for name, at in self._seen_running.items() if now < at + SIGN_KEPT_S}
         self._explained_at = {name: at for name, at in self._explained_at.items() if now < at + SIGN_KEPT_S}
         names = []

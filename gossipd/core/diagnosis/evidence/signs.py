@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from itertools import islice, takewhile
 from math import inf
 from typing import NamedTuple, TypeVar
@@ -14,6 +14,8 @@ SENDERS_MAX = 4096
 """The most senders in each table. When a table is full, the older half is dropped."""
 SIGN_KEPT_S = 60.0
 """A sign of life counts for this long. A Serf agent that has lost all members dials one every 30 s."""
+SENDER_KEPT_S = 3600.0
+"""A sender is forgotten after it has been silent for this long, so that former members do not fill the tables."""
 
 _ANY_PORT = 0  # The source port of a stream does not identify the sender.
 
@@ -65,6 +67,14 @@ class Signs:
         """Record that this node received its own ping for another member, who advertises an address of this machine."""
         remember(self._echoed_at, source, now)
 
+    def expire(self, now: float) -> None:
+        """Forget the senders that have been silent for `SENDER_KEPT_S`."""
+        earliest = now - SENDER_KEPT_S
+        _drop_oldest(self._by_address, lambda sign: sign.at < earliest)
+        _drop_oldest(self._by_name, lambda sign: sign.at < earliest)
+        _drop_oldest(self._pinged_at, lambda at: at < earliest)
+        _drop_oldest(self._echoed_at, lambda at: at < earliest)
+
     def leads_back(self, address: Address) -> bool:
         """Return True if packets to `address` arrive at this node itself."""
         return address == self._states.local.address or self._echoed_at.get(address, -inf) > self.now - SIGN_KEPT_S
@@ -109,6 +119,11 @@ class Signs:
 
     def _shares_host(self, name: str, host: str) -> bool:
         return any(other.address[0] == host and other.name != name for other in self._states.members.up)
+
+
+def _drop_oldest(table: dict[K, V], is_old: Callable[[V], bool]) -> None:
+    for key in list(takewhile(lambda key: is_old(table[key]), table)):
+        del table[key]
 
 
 def remember(table: dict[K, V], key: K, value: V) -> None:

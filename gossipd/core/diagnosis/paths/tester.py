@@ -75,6 +75,12 @@ class Tester:
                 del self.paths[min(self.paths.values(), key=lambda path: path.touched).name]
         return path
 
+    def drop_path(self, name: str) -> None:
+        """Drop a path that is no longer tested. Awaited pings would keep it, and those that were replaced earlier."""
+        del self.paths[name]
+        current = set(self.paths.values())
+        self._awaited = {seq: awaited for seq, awaited in self._awaited.items() if awaited[0] in current}
+
     # Trials
 
     def ping(self, path: Path, now: float, out: list[Effect]) -> None:

@@ -7,6 +7,9 @@ import pytest
 from gossipd.core.diagnosis.evidence.findings import Findings
 from gossipd.core.diagnosis.paths.messages import Hint, PathReport
 from gossipd.core.diagnosis.paths.path import Trial
+from gossipd.core.wire.codec import decode
+from gossipd.core.wire.messages import Ack
+from gossipd.core.wire.packet import Envelope
 from gossipd.model.health.troubles import TroubleCause
 from gossipd.model.members import failure_reasons
 from tests.unit.core.diagnosis.rig import ELSEWHERE, OWN, START, Rig
@@ -53,6 +56,17 @@ def test_a_finding_and_then_its_path_expire_after_a_time_that_grows_with_the_clu
     assert list(bench.tester.paths) == ["bea"]
     bench.findings.refresh(START + kept_s + 1.1)
     assert bench.tester.paths == {}
+
+
+def test_the_pings_of_an_expired_path_are_no_longer_awaited():
+    bench = Bench()
+    out = []
+    bench.tester.ping(bench.path("ann"), START, out)
+    bench.tester.ping(bench.path("bea"), START, out)
+    bench.path("bea").touched = START + 1000
+    bench.findings.refresh(START + 1000)
+    pings = [decode(Envelope(None, b"", False, bytes).open(effect.data)[0][0]) for effect in out]
+    assert [bench.tester.on_ack(Ack(ping.seq), START + 1000) for ping in pings] == [False, True]
 
 
 @pytest.mark.parametrize(("test", "confirmed_at"), [("ping", START + 5), ("tcp", START)])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from gossipd.core.diagnosis.evidence.signs import NO_SIGN, SENDERS_MAX, Sign, remember
+from gossipd.core.diagnosis.evidence.signs import NO_SIGN, SENDER_KEPT_S, SENDERS_MAX, Sign, remember
 from tests.unit.core.diagnosis.rig import ELSEWHERE, OWN, Rig
 
 ANN = ("10.0.0.1", 7946)
@@ -43,6 +43,19 @@ def test_an_address_leads_back_if_it_is_this_nodes_or_has_recently_echoed_a_ping
     assert signs.latest("ann", ELSEWHERE) == NO_SIGN
     signs.now = 61.0
     assert signs.latest("ann", ELSEWHERE).at == 1.0
+
+
+def test_a_tick_forgets_the_senders_that_have_long_been_silent():
+    rig = Rig()
+    start = rig.now
+    for name, source, at in (("ann", ANN, start), ("bea", ELSEWHERE, start), ("ann", ANN, start + 1)):
+        rig.signs.note_ping(name, source, at)
+        rig.signs.note_packet(source, at)
+    rig.now = start + 1 + SENDER_KEPT_S
+    rig.tick()
+    assert (rig.signs.by_name("ann").at, rig.signs.latest("cal", ANN).at) == (start + 1, start + 1)
+    assert (rig.signs.pinged_at("ann"), rig.signs.pinged_at("bea")) == (start + 1, -inf)
+    assert rig.signs.latest("bea", ELSEWHERE) == NO_SIGN
 
 
 def test_only_a_ping_by_udp_counts_as_a_ping():
