@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
-from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_UPDATE
+from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MEMBER_REAP, MEMBER_UPDATE
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.swim.table import Member
 from gossipd.model.members.stops import StopKind
@@ -33,6 +33,8 @@ def services_field(kind: str, members: Iterable[Member]) -> str:
 
     The value is a JSON array, in which members with the same change share an entry. One that does not fit is left out.
     """
+    if kind == MEMBER_REAP:  # The services of these members are no longer cached.
+        return ""
     names_by_change: dict[_Change, list[str]] = {}
     for member in members:
         after = decode_services(member.meta)
