@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.bench import api, large, outages, outputs, scale
+from tests.bench import api, large, memory, outages, outputs, scale
 from tests.bench.__main__ import FLEET_ROWS, ROWS, table
 from tests.bench.page import END, page_of, with_results
 from tests.support.processes import ROOT
@@ -181,3 +181,9 @@ def test_the_benchmark_of_changes_sees_them_in_dns_and_goes_through_all_phases()
 @pytest.mark.soak
 def test_the_benchmark_of_the_api_sees_each_change_and_fills_its_column():
     assert len(api.measure(("web", "db"), members=20, idle_s=0.1, flood=2)) == 6
+
+
+@pytest.mark.soak
+def test_the_benchmark_of_memory_sees_workers_come_and_go():
+    (first,), (last,) = memory.measure([60.0], hours=(0, 0.7))  # These are 101 workers, most of which are reaped.
+    assert first.rss_bytes < last.rss_bytes and 3 < last.members < 101
