@@ -14,6 +14,7 @@ from gossipd.ctl.commands.query.options import QueryOptions
 from gossipd.ctl.commands.query.resume import StoppedRun
 from tests.project.test_layers import MODULES, imports_in_functions
 from tests.support.paths import ROOT
+from tests.support.slow import first_is_quick
 
 QUERY = "gossipd.ctl.commands.query"
 # These modules and functions import something, but only before the query is sent, or not for queries at all.
@@ -36,7 +37,7 @@ NEVER_AFTERWARDS = (
 ONLY_ROLLING = (f"{QUERY}.output.json_views:_not_back_record",)
 
 
-@pytest.mark.parametrize("view", ["text_view", "json_views", "directory_view", "follow_view"])
+@pytest.mark.parametrize("view", first_is_quick("text_view", "json_views", "directory_view", "follow_view"))
 @pytest.mark.parametrize("entry", ["query.command", "query.signed_or_rolling", "exec.command", "copy"])
 def test_whatever_a_query_may_import_later_is_loaded_before_it_is_sent(entry, view):
     modules = f"gossipd.ctl.main, gossipd.ctl.commands.{entry}, {QUERY}.output.{view}"

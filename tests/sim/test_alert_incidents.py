@@ -17,7 +17,8 @@ from tests.sim.histories.mails import (
     fleet_after,
     mails_of,
 )
-from tests.support.slow import first_is_quick, slow
+
+pytestmark = pytest.mark.slow
 
 # Each subject comes with the time by which it must have been sent, counted from the end of START.
 INCIDENTS = {
@@ -88,7 +89,7 @@ INCIDENTS = {
 }
 
 
-@pytest.mark.parametrize("name", [name if name == "a power cut" else slow(name) for name in INCIDENTS])
+@pytest.mark.parametrize("name", INCIDENTS)
 def test_an_incident_is_told_in_time_and_under_one_id(name):
     history, expected = INCIDENTS[name]
     mails = mails_of(f"updates; {START}{history}")
@@ -98,9 +99,7 @@ def test_an_incident_is_told_in_time_and_under_one_id(name):
         assert at <= limit and fnmatch(subject, pattern), sent
 
 
-@pytest.mark.parametrize(
-    "name", first_is_quick("a machine boots without its database", "one of two instances recovers")
-)
+@pytest.mark.parametrize("name", ["a machine boots without its database", "one of two instances recovers"])
 def test_a_handler_without_updates_gets_one_alert_and_one_all_clear_for_each_id(name):
     states = {}
     for mail in mails_of(START + INCIDENTS[name][0]):
@@ -145,7 +144,7 @@ def test_a_cascade_quotes_the_service_that_does_not_respond(monkeypatch, depende
     assert fnmatch(begun["summary"], f"Trouble: db, web are unavailable; {cause}: *refused*")
 
 
-@pytest.mark.parametrize(("failure", "repair"), [("service", "service"), slow("kill", "start")])
+@pytest.mark.parametrize(("failure", "repair"), [("service", "service"), ("kill", "start")])
 def test_a_mass_failure_names_all_members_and_hands_over_to_those_that_remain(monkeypatch, failure, repair):
     monkeypatch.setattr(picture, "TOPICS_MAX", 4)
     monkeypatch.setattr(member_index, "CHANGES_MAX", 2)
@@ -168,13 +167,13 @@ def test_too_many_services_or_too_long_names_are_a_mass_failure(monkeypatch, lim
     [
         ("kill b; wait 20", ["crash"]),
         ("kill b; wait 20; unplug b; wait 5", ["down"]),
-        slow("kill b; wait 20; unplug b; wait 70; boot b; wait 9", ["crash"]),
+        ("kill b; wait 20; unplug b; wait 70; boot b; wait 9", ["crash"]),
         ("flap b 4 5 25", []),
         ("flap b 5 5 25", ["recurring"]),
-        slow("flap b 5 5 25; wait 15", []),
-        slow("flap b 5 5 25; drain b; wait 1; drain b; wait 1", []),
-        slow("flap b 2 35 15", []),
-        slow("flap b 3 35 15", ["recurring"]),
+        ("flap b 5 5 25; wait 15", []),
+        ("flap b 5 5 25; drain b; wait 1; drain b; wait 1", []),
+        ("flap b 2 35 15", []),
+        ("flap b 3 35 15", ["recurring"]),
     ],
 )
 def test_status_agrees_with_the_alerts(history, causes):
@@ -218,7 +217,7 @@ def test_an_all_clear_does_not_call_a_machine_down_that_has_booted_since():
     assert over["summary"].endswith("still open: b: gossipd is not running")
 
 
-@pytest.mark.parametrize("second", ["service b", slow("cut a")])
+@pytest.mark.parametrize("second", ["service b", "cut a"])
 def test_a_second_trouble_is_not_dated_from_the_first(second):
     last = fleet_after(f"new a b c d; wait 25; service a; wait 60; {second}; wait 50").promises.mails[-1].document
     assert last["groups"][0]["since"].startswith("2027-01-15T08:01:2")

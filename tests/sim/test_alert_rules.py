@@ -8,6 +8,8 @@ from gossipd.core.alerting import decisions, endings, holds, picture
 from tests.sim.histories.mails import A_REFUSES, START, fleet_after
 from tests.support.processes import ROOT
 
+pytestmark = pytest.mark.slow
+
 B_IS_DOWN = "Trouble: b: its machine or its network is down"
 
 # Each subject comes with the earliest time at which it may be sent, counted from the end of START. Nothing is repaired.
@@ -67,7 +69,6 @@ def test_a_rule_decides_what_is_sent_and_a_hold_is_logged_once(rule, monkeypatch
     assert is_as_expected and bool(lines) == (rule in HOLDS) and len(lines) == len(set(lines))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("rule", RULES)
 def test_its_history_needs_the_rule(rule, monkeypatch):
     for name in "TOPIC_HOLDS", "MESSAGE_HOLDS":

@@ -23,6 +23,8 @@ from tests.sim.histories.mails import mails_of
 from tests.sim.world import RUNNING, World
 from tests.support.serf import SerfBench
 
+pytestmark = pytest.mark.slow
+
 
 def play(text, **settings):
     world = World(1, coordinates=False, **settings)
@@ -60,7 +62,6 @@ def test_neither_does_one_whose_peers_have_been_upgraded(monkeypatch):
     assert views(world, "e") == {"b": "failed"}
 
 
-@pytest.mark.slow
 def test_neither_does_one_that_was_suspended():
     history = "new a b c e; wait 5; split b; pause b 300; wait 20; leave e; wait 270; heal; wait 90; new d"
     assert views(play(f"{history}; wait 60", tombstone_timeout_s=100), "e") == {"b": "failed"}
@@ -165,7 +166,6 @@ def test_a_failure_that_no_member_has_seen_is_passed_on():
     assert views(world, "c") == dict.fromkeys("abd", "failed")
 
 
-@pytest.mark.slow
 def test_the_only_witness_of_a_leave_corrects_all_others_within_a_minute():
     others = "a b d e f g h i j k"
     history = f"new {others} c l; wait 5; cut {others}; wait 20; stop c; wait 5; cut l; start {others}; wait 40"

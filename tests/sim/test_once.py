@@ -16,10 +16,11 @@ from tests.sim.host import Host, HostState
 from tests.sim.real import MEMBERLIST_RULES, acquaint
 from tests.sim.recorders import write_snapshot
 from tests.sim.world import World
-from tests.support.slow import seeds
+
+pytestmark = pytest.mark.slow
 
 TAG = {"once:alert": "yes"}
-SEEDS = pytest.mark.parametrize("seed", seeds(2))
+SEEDS = pytest.mark.parametrize("seed", [1, 2])
 QUIET_S = HOLD_S + 10.0  # After this time, no earlier event is held any more.
 
 
@@ -117,7 +118,6 @@ class Cluster:
 
 @SEEDS
 @pytest.mark.parametrize(("victim", "runner"), [("n17", "n00"), ("n00", "n01")])
-@pytest.mark.slow
 def test_fifty_members_send_one_alert_for_one_failure(seed, victim, runner):
     cluster = Cluster(seed, [f"n{number:02}" for number in range(50)])
     cluster.world.silence(victim)
@@ -126,7 +126,6 @@ def test_fifty_members_send_one_alert_for_one_failure(seed, victim, runner):
 
 
 @SEEDS
-@pytest.mark.slow
 def test_each_of_many_failures_is_reported_once_although_the_nodes_group_them_differently(seed):
     names = [f"n{number:02}" for number in range(20)]
     cluster = Cluster(seed, names)
@@ -136,7 +135,6 @@ def test_each_of_many_failures_is_reported_once_although_the_nodes_group_them_di
     assert sorted(cluster.runs) == [("n00", MEMBER_FAILED, name) for name in names[10:]]
 
 
-@pytest.mark.slow
 @SEEDS
 @pytest.mark.parametrize("fault", ["crash", "silence", "pause"])
 @pytest.mark.parametrize("dead", ["a", "ab"])
@@ -275,7 +273,7 @@ def test_a_new_first_member_is_not_trusted_with_a_failure_that_it_cannot_see(see
     assert cluster.runners(MEMBER_FAILED, "e") == ["b"]
 
 
-@pytest.mark.parametrize("seed", seeds(10))
+@pytest.mark.parametrize("seed", range(1, 11))
 @pytest.mark.parametrize("within_s", [0.01, 3.0])
 def test_no_join_is_lost_when_all_nodes_start_together(seed, within_s):
     cluster = Cluster(seed)
@@ -329,7 +327,6 @@ def test_a_failed_member_is_forgotten_once_after_a_rolling_restart(seed):
     assert cluster.runners(MEMBER_LEAVE, "e") == ["a"]
 
 
-@pytest.mark.slow
 @SEEDS
 @pytest.mark.parametrize("minority", ["def", "f"])
 def test_each_part_of_a_split_cluster_reports_the_other(seed, minority):

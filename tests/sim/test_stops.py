@@ -12,6 +12,8 @@ from tests.sim.histories.checker import new_world
 from tests.sim.histories.fleet import Fleet
 from tests.sim.histories.model import REBOOT_TIMEOUT_S
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def free_rebuilds(monkeypatch):

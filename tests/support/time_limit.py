@@ -6,11 +6,12 @@ line. The other method ends the whole process, which leaves daemons and network 
 
 from __future__ import annotations
 
-import signal
 import threading
 from typing import Any
 
 import pytest
+
+from gossipd.base.cpython import signal  # The usual module would build 200 enum values for each test.
 
 SIGNAL = signal.SIGRTMAX
 REPEAT_S = 20.0  # A test that catches the exception, or hangs again while it cleans up, gets another after this time.

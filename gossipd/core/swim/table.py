@@ -17,7 +17,7 @@ from gossipd.model.members.stops import NO_STOP, Stop, StopKind
 IP_SIZES = (4, 16)
 """The lengths of a packed IPv4 and IPv6 address."""
 ADDRESS_CACHE = 16384
-"""The number of results that `address_of` caches. The roster empties the cache whenever it reaps a member."""
+"""The number of results that `address_of` caches. The roster empties the cache when it outgrows the members."""
 INCARNATION_LEAP = 1000
 """The largest plausible difference between incarnations, which grow by one with each refutation."""
 NAMES_AT_ADDRESS_MAX = 8

@@ -86,17 +86,21 @@ def test_only_so_many_recent_keys_and_values_are_shared(others, is_shared):
     first = tags._text(b"role")
     for number in range(others):
         tags._text(b"%d" % number)
-    (key,) = decode_tags(encode_map({"role": "web"}))
+    (key,) = decode_tags(encode_map({"role": "a value that no member of another test keeps in the cache"}))
     assert (key is first) == is_shared
 
 
-def test_the_cached_addresses_are_dropped_when_a_member_is_reaped():
+@pytest.mark.parametrize(("former", "is_kept"), [(0, True), (10, False)])
+def test_a_reap_drops_the_cached_addresses_if_most_are_those_of_former_members(former, is_kept):
+    address_of.cache_clear()
+    for port in range(former):
+        address_of(bytes(4), port)
     bench = SerfBench(reconnect_timeout_s=60.0)
     ann = bench.member_joins("ann")
     bench.member_goes_down("ann")
     assert address_of(ann.addr, ann.port) is ann.address
     bench.run_until(bench.now + 100)
-    assert address_of(ann.addr, ann.port) is not ann.address
+    assert (address_of(ann.addr, ann.port) is ann.address) == is_kept
 
 
 def test_received_names_are_freed():

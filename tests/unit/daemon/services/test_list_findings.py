@@ -15,6 +15,8 @@ from gossipd.errors import ConfigError
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.services.test_sources import WEB, a_host, no_threads  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 NEXT = WEB | {"port": 81}
 OLD, NEW = WEB | {"tags": ["v1"]}, NEXT | {"tags": ["v2"]}
 

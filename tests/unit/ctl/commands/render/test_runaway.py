@@ -22,6 +22,8 @@ from gossipd.render.managed_file import CheckFailed
 from tests.unit.check.support import validate_templates
 from tests.unit.render.test_template import template
 
+pytestmark = [pytest.mark.slow, pytest.mark.library]
+
 LOOPS = "{% for i in range(20000) %}{% for j in range(20000) %}BODY{% endfor %}{% endfor %}"
 SILENT = LOOPS.replace("BODY", "")
 WORDY = LOOPS.replace("BODY", "{{ ('x' * (100000 + j)) | safe }}")

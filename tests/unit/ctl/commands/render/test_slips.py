@@ -10,6 +10,8 @@ from gossipd.ctl.commands.render.empty_result_guard import TAG_LENGTH_MIN
 from gossipd.model.rendering.left_out import TEXT_LENGTH_MAX, read_left_out
 from tests.unit.daemon.rpc.fakes import a_member
 
+pytestmark = [pytest.mark.slow, pytest.mark.library]
+
 WEB = {"role": "web", "shard": "1", "city": "New York", "service:web": "80"}
 ALL = "web1\nweb2\nweb3\n"
 

@@ -22,8 +22,9 @@ from gossipd.model.health.jobs import NO_RESULT
 from gossipd.model.health.troubles import TroubleCause
 from gossipd.model.members.stops import StopKind
 from tests.support.job_cluster import EPOCH, MAIL, job, job_cluster
-from tests.support.slow import first_is_quick
 from tests.support.virtual import in_virtual_time
+
+pytestmark = pytest.mark.slow
 
 FAILED = "Trouble: n1: the last run of the job backup failed with status 1"
 LOST = "Trouble: n1: the last run of the job backup has no result"
@@ -51,7 +52,7 @@ async def test_each_job_of_a_member_has_its_own_alert_and_all_clear(tmp_path):
         assert (cluster.states(), cluster.states("report")) == ({"succeeded"}, {"dismissed"})
 
 
-@pytest.mark.parametrize("fate", first_is_quick("forgotten", "failed", "reinstalled", "rebooted"))
+@pytest.mark.parametrize("fate", ["forgotten", "failed", "reinstalled", "rebooted"])
 @in_virtual_time
 async def test_a_run_whose_member_dies_is_a_trouble_until_the_next_success(tmp_path, fate):
     async with job_cluster(tmp_path) as cluster:
@@ -76,7 +77,6 @@ async def test_a_run_whose_member_dies_is_a_trouble_until_the_next_success(tmp_p
         assert alert.startswith(LOST) and over.startswith(SUCCEEDED(min(cluster.live)))
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_the_success_of_an_overlapping_run_does_not_hide_the_loss_of_the_next(tmp_path):
     async with job_cluster(tmp_path) as cluster:
@@ -106,7 +106,6 @@ async def test_a_run_that_is_in_progress_at_a_dismissal_still_counts(tmp_path):
             assert cluster.states() == {state} and bool(cluster.live[1].engine.faults.troubles()) == bool(status)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("member", "subjects"), [("n1", [f"Trouble: n1: {OVERDUE}"]), ("", [])])
 @in_virtual_time
 async def test_only_a_silence_of_everything_holds_an_overdue_job(tmp_path, member, subjects):
@@ -117,7 +116,6 @@ async def test_only_a_silence_of_everything_holds_an_overdue_job(tmp_path, membe
         assert cluster.subjects() == subjects
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_member_that_is_cut_off_does_not_claim_that_there_was_no_success(tmp_path):
     async with job_cluster(tmp_path, job(overdue_s=100), size=3) as cluster:
@@ -127,7 +125,6 @@ async def test_a_member_that_is_cut_off_does_not_claim_that_there_was_no_success
         assert cluster.troubles(3) == ["the job backup has had no known success for more than 1m40s"]
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_removed_job_begins_anew_on_a_new_member(tmp_path):
     async with job_cluster(tmp_path, job(overdue_s=200), candidates=1, size=3) as cluster:
@@ -141,7 +138,6 @@ async def test_a_removed_job_begins_anew_on_a_new_member(tmp_path):
         assert cluster.states() == {"dismissed"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size", [2, 3])
 @in_virtual_time
 async def test_a_stopped_daemon_or_the_only_peer_has_until_the_timeout(tmp_path, size):
@@ -154,7 +150,7 @@ async def test_a_stopped_daemon_or_the_only_peer_has_until_the_timeout(tmp_path,
         assert cluster.subjects() == [LOST]
 
 
-@pytest.mark.parametrize("cause", first_is_quick("no event", "members gone", "reinstalled without it"))
+@pytest.mark.parametrize("cause", ["no event", "members gone", "reinstalled without it"])
 @in_virtual_time
 async def test_a_job_that_does_not_run_becomes_overdue(tmp_path, cause):
     async with job_cluster(tmp_path, job(overdue_s=100), candidates=1, size=3) as cluster:
@@ -176,7 +172,6 @@ async def test_a_job_that_does_not_run_becomes_overdue(tmp_path, cause):
         assert cluster.states() == {"dismissed" if cause == "no event" else ""}
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_the_shortest_limit_applies_and_a_longer_one_is_no_success(tmp_path):
     async with job_cluster(tmp_path, job(overdue_s=100)) as cluster:
@@ -245,14 +240,14 @@ async def weekend(cluster):
 
 @pytest.mark.parametrize(
     "work",
-    first_is_quick(
+    [
         short_split,
         reboot_after_the_run,
         removed_handlers,
         handlers_removed_while_stopped,
         reinstalled_candidate,
         weekend,
-    ),
+    ],
 )
 @in_virtual_time
 async def test_ordinary_work_sends_no_alert_about_the_job(tmp_path, work):
@@ -262,7 +257,6 @@ async def test_ordinary_work_sends_no_alert_about_the_job(tmp_path, work):
         assert not cluster.mails() and cluster.states() <= {"succeeded", "not run", ""}
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_the_all_clear_after_a_long_split_says_that_the_run_continues(tmp_path):
     async with job_cluster(tmp_path) as cluster:
@@ -275,7 +269,6 @@ async def test_the_all_clear_after_a_long_split_says_that_the_run_continues(tmp_
         assert alert == LOST and "the job backup is running on n1" in over
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_an_overdue_job_stays_so_over_a_weekend(tmp_path):
     async with job_cluster(tmp_path, job(overdue_s=100), size=2) as cluster:
@@ -327,7 +320,6 @@ async def test_the_table_is_stored_at_a_limited_rate_and_while_a_job_waits(tmp_p
         assert 5 <= len(contents) <= 7
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_removal_waits_for_a_departed_member_with_the_job(tmp_path):
     async with job_cluster(tmp_path, size=3) as cluster:
@@ -442,7 +434,6 @@ def test_a_reset_during_a_run_on_an_older_member_is_no_success():
     assert news.dismissal.order and not news.success.order and news.start.timeout_s == UNKNOWN_TIMEOUT_S
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_a_member_ends_the_alert_of_a_witness_that_cannot(tmp_path):
     async with job_cluster(tmp_path, candidates=1, size=3) as cluster:
