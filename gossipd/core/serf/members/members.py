@@ -16,7 +16,7 @@ from gossipd.core.serf.members.roster import Change, OnChange, Roster
 from gossipd.core.serf.messages import LeaveIntent
 from gossipd.core.serf.restored_state import DepartureTime
 from gossipd.core.serf.shared import Component, SharedState
-from gossipd.core.serf.tags import keep_decoded
+from gossipd.core.serf.tags import KeptTags
 from gossipd.core.serf.update_rate import UpdateRate
 from gossipd.core.serf.user_events import JoinEventBuffer
 from gossipd.core.swim.table import Status
@@ -48,7 +48,9 @@ class Members(Component):
             config.member_period_s, config.member_quiescent_s, self._local_name, shared.timers, shared.snapshot
         )
         # The daemon reads the services in the snapshot before `start` has made records of its members.
-        self._restored_decoded = [*map(keep_decoded, (self._restored.tags | self._restored.stopped).values())]
+        self._restored_tags = KeptTags()
+        for name, meta in (self._restored.tags | self._restored.stopped).items():
+            self._restored_tags.keep(name, meta)
 
     def start(self, now: float, out: list[Effect]) -> None:
         """Start to rejoin the members in the snapshot, and to look for this node's former address and names."""
@@ -65,7 +67,7 @@ class Members(Component):
         self.old_names.start(restored)
         self.rejoiner.start(restored, now)
         self.missed_departures.start(now)
-        self._restored_decoded.clear()
+        self._restored_tags.clear()
 
     def move_to(self, addr: bytes, port: int, now: float, out: list[Effect]) -> None:
         """Move this node to a new address, and retry all missing members at once. `addr` has 4 or 16 raw bytes."""

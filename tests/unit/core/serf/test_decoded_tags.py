@@ -10,7 +10,7 @@ from gossipd.core.serf import tags
 from gossipd.core.serf.members.departures import Departure, Departures, Stage
 from gossipd.core.serf.messages import LeaveIntent, encode_leave
 from gossipd.core.serf.restored_state import RestoredState
-from gossipd.core.serf.tags import SHARED_TEXTS_MAX, decode_services, decode_tags, encode_map, keep_decoded
+from gossipd.core.serf.tags import SHARED_TEXTS_MAX, KeptTags, decode_services, decode_tags, encode_map
 from gossipd.core.swim.table import address_of
 from gossipd.core.wire.codec import take_name
 from tests.support.serf import SerfBench
@@ -32,7 +32,9 @@ DROPPED = False, False
 
 def test_values_are_cached_until_their_last_handle_is_gone_and_are_right_without_one():
     meta = encode_map(web(61001))
-    handles = [keep_decoded(meta), keep_decoded(encode_map(web(61001)))]
+    handles = [KeptTags(), KeptTags()]
+    handles[0].keep("ann", meta)
+    handles[1].keep("bea", encode_map(web(61001)))
     for expected in (KEPT, DROPPED):
         handles.pop()
         assert is_cached(61001) == expected

@@ -13,7 +13,7 @@ from gossipd.config.daemon_settings import DnsSection
 from gossipd.core.addresses import pack_ip
 from gossipd.core.dns.responder import PLAIN_BYTES_MAX, respond
 from gossipd.core.dns.zones import OUTDATED_MAX
-from gossipd.core.serf.tags import decode_services, encode_tags, keep_decoded
+from gossipd.core.serf.tags import KeptTags, decode_services, encode_tags
 from gossipd.daemon.dns import current_zones
 from gossipd.daemon.services import catalog
 from gossipd.daemon.services.catalog import CHANGES_MAX, REBUILD_SHARE, services_of
@@ -184,11 +184,12 @@ async def test_a_doubtful_member_loses_its_records_when_a_live_one_takes_its_add
 
 def test_the_services_of_a_large_cluster_are_decoded_once_and_shared():
     metas = [encode_tags({"id": str(number), "service:web": "80"}, 4) for number in range(20_000)]
-    handles = [*map(keep_decoded, metas)]
+    kept = KeptTags()
+    for number, meta in enumerate(metas):
+        kept.keep(str(number), meta)
     first_lines = lines_run(decode_services, metas[-1])
     assert len({id(decode_services(meta)) for meta in metas}) == 1
     assert lines_run(decode_services, metas[0]) == lines_run(decode_services, metas[-1]) < first_lines / 2
-    del handles
 
 
 @in_virtual_time
