@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from gossipd.config.daemon_settings import HANDLER, SERVICE
-from gossipd.config.schema import SETTINGS, TABLES
+from gossipd.config.schema import SETTINGS, TABLES, secret_keys
 from gossipd.config.serf_json import SETTING_BY_SERF_KEY
 from gossipd.config.source import did_you_mean
 from gossipd.config.value_types import Durations, Seconds, Setting, ValueType, show_duration
@@ -17,7 +17,6 @@ MILLISECONDS_MIN = 100
 """A smaller number without a unit is not taken for milliseconds, unless the default is below a second."""
 MILLISECONDS_FACTOR = 50
 """Neither is a number that is less than this many times the default."""
-_FREE_TEXT = "run=|labels=|seeds=exec:"  # These values may contain any line, as may those in tags and meta.
 _COMMAND = "args cmd command exec script shell"
 _FOREIGN_KEYS = {
     SERVICE: {
@@ -97,11 +96,16 @@ def swallowed_secret(key: str, value: object) -> str:
     Misplaced quotes cause that. Any error, log line or packet with such a value would reveal the secret.
     """
     for item in value if isinstance(value, list) else [value]:
-        if isinstance(item, str) and "\n" in item and not re.match(_FREE_TEXT, f"{key}={item}"):
-            secrets = "|".join(name for table in TABLES.values() for name, setting in table.items() if setting.secret)
+        if isinstance(item, str) and "\n" in item and not _is_free_text(key, item):
+            secrets = "|".join(secret_keys())
             if match := re.search(rf"""\n[ \t]*(?:\w+\.)?({secrets})[ \t]*=[ \t]*["']""", item):
                 return match[1]
     return ""
+
+
+def _is_free_text(key: str, text: str) -> bool:
+    """Return True for a script or a label, which may contain any line. So may the values in tags and meta."""
+    return key in ("run", "labels") or (key == "seeds" and text.startswith("exec:"))
 
 
 def value_warning(setting: Setting, value: object, *, is_json: bool = False) -> str:

@@ -48,9 +48,7 @@ class Members(Component):
             config.member_period_s, config.member_quiescent_s, self._local_name, shared.timers, shared.snapshot
         )
         # The daemon reads the services in the snapshot before `start` has made records of its members.
-        self._restored_tags = KeptTags()
-        for name, meta in (self._restored.tags | self._restored.stopped).items():
-            self._restored_tags.keep(name, meta)
+        self._restored_tags = KeptTags((self._restored.tags | self._restored.stopped).items())
 
     def start(self, now: float, out: list[Effect]) -> None:
         """Start to rejoin the members in the snapshot, and to look for this node's former address and names."""
