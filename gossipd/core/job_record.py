@@ -83,7 +83,10 @@ class JobRecord:
             has_run = any(state.failure.order < at <= time for at in {*self.started.values()} - {self.running_since})
             reset = JobState(dismissal=Dismissal(time), wait=Wait(time, Reset.DISMISSED))
             news = succeeded(result) if has_run else reset
-        start = Start(self.running_since, min(self.running_since // 1000, SECONDS_MAX), member, UNKNOWN_TIMEOUT_S)
+        running = Start(self.running_since, min(self.running_since // 1000, SECONDS_MAX), member, UNKNOWN_TIMEOUT_S)
+        # A run that has ended unseen outdates the table's last start. The record does not say where it started.
+        ended = max(news.failure.order, news.success.order)
+        start = max([running, *(Start(at) for at in self.started.values() if at <= ended)])
         return news._replace(start=start) if start.order > state.start.order else news
 
     def encode(self) -> bytes:

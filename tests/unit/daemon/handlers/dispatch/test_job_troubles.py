@@ -384,6 +384,24 @@ async def test_a_record_that_the_older_version_has_stored_fills_the_table(tmp_pa
         assert cluster.record(2)["Failure"] == (NO_RESULT if running else failure.replace("\ud800", "\ufffd"))
 
 
+@pytest.mark.parametrize(("failure", "state"), [("", "succeeded"), ("timed out", "failed")])
+@in_virtual_time
+async def test_a_start_is_not_shown_as_the_last_if_the_job_has_run_during_a_rollback(tmp_path, failure, state):
+    async with job_cluster(tmp_path, candidates=1, size=2) as cluster:
+        await cluster.night()
+        assert cluster.record(2)["StartedOn"] == "n1"
+        await cluster.kill(1, 2)
+        now = int(trio.current_time())
+        (tmp_path / "n1/snapshot.job.backup-1").write_bytes(older_record([now + 1], (now + 2, "n1", failure)))
+        await trio.sleep(10)
+        cluster.boot(1, 2)
+        await trio.sleep(25)
+        assert cluster.states() == {state}
+        assert [cluster.record(number)["StartedOn"] for number in (1, 2)] == ["", ""]
+        await cluster.night()
+        assert cluster.record(2)["StartedOn"] == "n1"
+
+
 @in_virtual_time
 async def test_a_member_without_the_handler_follows_the_runs_of_an_older_one(tmp_path):
     def respond(request):
@@ -406,7 +424,9 @@ async def test_a_member_without_the_handler_follows_the_runs_of_an_older_one(tmp
         older.engine.run_in_core(older.engine.node.host.local_node._memberlist.states.announce)
         assert await state_after([50], (0, "n1", "timed out"), 50) == "failed"
         assert await state_after([50], (60, "n1", "")) == "succeeded"
+        assert (cluster.record(2)["Started"], cluster.record(2)["StartedOn"]) == (EPOCH + 50, "n1")
         assert await state_after([50, 70], (71, "n1", "timed out")) == "failed"
+        assert (cluster.record(2)["Started"], cluster.record(2)["StartedOn"]) == (0, "")  # It began between two polls.
         assert await state_after([50, 70], (80, "n1", "")) == "dismissed"
         assert await state_after([50, 70, 90], (91, "n1", "timed out")) == "failed"
         await cluster.dismiss(2)
