@@ -218,7 +218,7 @@ INCIDENTS = {
             "All clear: * g1; *",
         ],
     ),
-    "broken mail": (broken_mail, ["Trouble (late, already over): db is unavailable; *", DB_LOST[1]]),
+    "broken mail": (broken_mail, ["Trouble (late, already over): db was unavailable; *", DB_LOST[1]]),
     "silence": (silence, DB_LOST),
 }
 
