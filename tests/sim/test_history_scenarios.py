@@ -407,6 +407,15 @@ def test_a_race_ends_right(race):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("hours", "excused"), [(5, 0), (25, 2)])
+def test_returning_nodes_may_disagree_only_about_a_member_that_the_cluster_has_reaped(hours, excused):
+    departure = "new a b c d; wait 15; cut d; wait 30; kill b; wait 30; suspend a; replace b e; wait 5"
+    counts = check_history(f"{departure}; skip {hours}; wait 30; restore a; wait 30; start d")
+    assert counts["1 agreement"] == 1
+    assert counts["1 agreement, except: a returning node keeps a reaped member to itself"] == excused
+
+
+@pytest.mark.slow
 def test_a_failure_is_shrunk_and_can_be_pasted_into_a_test(monkeypatch):
     steps = "new a; tag a; new b; wait 5; query a; event b; wait 5; drain b; kill a; wait 8; reinstall a; tag b"
     monkeypatch.setattr(checker, "draw_history", lambda seed: steps.split("; "))

@@ -199,7 +199,10 @@ class Promises:
         views = {}
         for observer in self._model.running():
             status = str(status_at(self._world.hosts[observer.name], machine.name))
-            if status or not self._may_be_reaped(machine):
+            is_withheld = machine.name in self._processes[observer.name].node.serf.snapshot.withheld
+            if status and is_withheld and self._may_be_reaped(machine):
+                self._excuse("1 agreement", "a returning node keeps a reaped member to itself")
+            elif status or not self._may_be_reaped(machine):
                 views[status, self._stop_at(observer.name, machine)] = observer.name
         self._expect("1 agreement", len(views) <= 1, f"the members differ about {machine.name}: {views}")
 
