@@ -226,7 +226,8 @@ class Promises:
         running = set(model.running())
         forgetting = model.forgotten.get(name)
         if forgetting and forgetting.witnesses & running and now < forgetting.at + REMEMBERED_S:
-            if forgetting.witnesses & machine.witnesses or not machine.witnesses:
+            # A leave may reach members that are no witnesses, such as a paused one, and then outranks the forget.
+            if forgetting.witnesses & machine.witnesses or not (machine.witnesses or machine.status == "left"):
                 return {"": ""}
         allowed = {machine.status: ""}
         met_at = max(one.met.get(name, -inf) for one in running)
