@@ -15,6 +15,7 @@ from gossipd.core.serf.messages import (
     decode_push_pull,
     encode_push_pull,
 )
+from gossipd.core.swim.claim_verification import ClaimVerifier
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.errors import WireError
 from tests.sim.checkers import status_at
@@ -47,6 +48,23 @@ def test_a_new_member_has_the_address_tags_cause_and_time_of_a_failure_and_an_ev
     assert world.hosts["d"].core.expected_count() == 0
     host = play(f"{history}; restart d; wait 15; start c; wait 9; kill c; wait 9").hosts["d"]
     assert [kind for _, kind, name in host.events if name == "c"] == ["member-join", "member-failed"]
+
+
+@pytest.mark.parametrize(
+    "departure", ["stop c; wait 9; start c", "leave c; wait 9; start c", "move c; wait 9; kill c; start c"]
+)
+@pytest.mark.parametrize("crash", ["wait 0", "split c; wait 9; kill c; start c"])
+def test_a_node_starts_above_the_incarnation_of_its_last_leave(monkeypatch, departure, crash):
+    leaves = []
+    on_dead = ClaimVerifier.on_dead
+
+    def note_leave(self, dead, *rest):
+        leaves.extend([dead.incarnation] if dead.node == dead.source == "c" else [])
+        on_dead(self, dead, *rest)
+
+    monkeypatch.setattr(ClaimVerifier, "on_dead", note_leave)
+    world = play(f"new a c; wait 5; tag c; wait 3; {departure}; {crash}")
+    assert world.hosts["c"].core.member("c").incarnation == max(leaves) + 1 > 2
 
 
 @pytest.mark.parametrize("removal", ["leave e; skip 25", "kill e; wait 9; forget a e; skip 100"])

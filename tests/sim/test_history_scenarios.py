@@ -125,6 +125,11 @@ FAULTS = {
         [unsaved(status_ltimes={})],
         "1 departures",
     ),
+    "a leave that waited on a lone member hides a later crash": (
+        "new c d; wait 10; stop c; wait 10; split d; new a; wait 2; start c; wait 5; cut c; wait 0.5; heal; new e",
+        [unsaved(leave_incarnation=0)],
+        "1 departures",
+    ),
     "an old leave stays": (
         CRASH_AFTER_STOP + "split b; start b; wait 70",
         [(Roster, "apply_peer_failure", nothing)],
@@ -396,6 +401,15 @@ RACES = {
     "gossip about a stop misses the only reachable peer": (
         "new a b c d e f g h i j k l; wait 5; split d i; wait 1; reboot d; wait 8",
         11,
+    ),
+    "a late copy of a leave arrives just after the member has crashed": (
+        "new a b c d e; wait 10; stop a b c e; start b; new a; wait 8; start c; wait 0.01; kill b; wait 3; kill c",
+        645418137,
+    ),
+    "only a paused member hears a leave, and one beyond a split forgets the member": (
+        "new a b c d e f g h; poweroff c; poweroff f; poweroff a; stop_daemon d; stop h; wait 70; pause b 15; "
+        "split e; forget g d; stop g; wait 5; forget e g",
+        645418141,
     ),
 }
 

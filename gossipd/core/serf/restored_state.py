@@ -53,6 +53,7 @@ class RestoredState:
     horizon: int = 0  # See members/stale_departures.py.
     withheld: frozenset[str] = frozenset()  # The same.
     is_rekeyed: bool = False  # The node has started with another key, and has had no push/pull since.
+    leave_incarnation: int = 0  # The incarnation in this node's last leave message.
     wall_offset_s: float = field(default=0.0, compare=False)  # With this, the parser has converted the Unix times.
     booted_at: float = field(default=inf, compare=False)  # The machine's last boot, if it is known.
 

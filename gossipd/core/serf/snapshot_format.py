@@ -14,6 +14,7 @@ gossipd adds these lines, which Serf skips as comments:
     # node: NAME                The node whose history this is. The name is empty if the history is another node's.
     # key: FINGERPRINT          The key with which the node encrypts.
     # rekeyed                   The node has started with another key, and has had no push/pull since.
+    # incarnation: N            The incarnation in this node's last leave message. The next process starts above it.
     # failed: NAME HOST:PORT    A member failed or stopped for a while. It is retried after a restart, so that a cluster
                                 whose nodes stopped one after another comes together again.
     # left: NAME HOST:PORT      A member left for good. It is listed until it is reaped, but is not retried.
@@ -77,6 +78,7 @@ _QUERY_CLOCK = b"query-clock: "
 _LEAVE = b"leave"
 _NODE = b"# node: "
 _KEY = b"# key: "
+_INCARNATION = b"# incarnation: "
 _FAILED = b"# failed: "
 _LEFT = b"# left: "
 _SINCE = b"# since: "
@@ -105,6 +107,7 @@ _LTIME = rb"(\d{1,19})"
 _LIMIT = rb"(-inf|-?\d{1,12}\.\d{3})"
 _STATUS_LINE = re.compile(_STATUS + b"(.*) " + _LTIME)
 _HORIZON_LINE = re.compile(_HORIZON + _LTIME)
+_INCARNATION_LINE = re.compile(_INCARNATION + rb"(\d{1,10})")
 _STOP_LINE = re.compile(_STOP + rb"(.*) (\S+)")
 _PRUNED_LINE = re.compile(_PRUNED + b"((?:[0-9a-f]{2}){1,%d}) %b %b" % (NAME_MAX, _TIME, _LTIME))
 _EVENTS_LINE = re.compile(_EVENTS + b" ".join((_LIMIT, _LTIME, _LIMIT, _LTIME)))
@@ -238,6 +241,8 @@ class SnapshotParser:
         elif fields := _HORIZON_LINE.fullmatch(line):
             restored.horizon = int(fields[1])
             self._has_horizon = True
+        elif fields := _INCARNATION_LINE.fullmatch(line):
+            restored.leave_incarnation = int(fields[1])
         elif not line.startswith(_SKIPPED):
             self._note_damage("unrecognized snapshot line", line)
 
@@ -364,6 +369,8 @@ def serialize(state: RestoredState, wall_offset_s: float, *, has_left: bool) -> 
         lines.append(_REKEYED)
     if state.key_fingerprint:
         lines.append(_KEY + to_bytes(state.key_fingerprint))
+    if state.leave_incarnation:
+        lines.append(_INCARNATION + b"%d" % state.leave_incarnation)
     if state.cluster:
         lines.append(_CLUSTER + to_bytes(state.cluster))
         if state.invited:
