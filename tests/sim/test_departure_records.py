@@ -67,6 +67,17 @@ def test_a_node_starts_above_the_incarnation_of_its_last_leave(monkeypatch, depa
     assert world.hosts["c"].core.member("c").incarnation == max(leaves) + 1 > 2
 
 
+@pytest.mark.parametrize("seed", range(20, 25))
+def test_nodes_that_restart_behind_a_split_get_the_missed_events_soon_after_it(seed):
+    fleet = Fleet(world := World(seed, coordinates=False, push_pull_interval_s=10**6))
+    for step in "new a b c d e; wait 10; stop c d; wait 8; split c d; start c d; wait 3; event a; wait 5".split(";"):
+        fleet.apply(step)
+    fleet.heal()
+    fleet.wait(10)
+    assert len(world.running()) == 5
+    assert [len(message.runs) for message in fleet._model.messages.values()] == [5]
+
+
 @pytest.mark.parametrize("removal", ["leave e; skip 25", "kill e; wait 9; forget a e; skip 100"])
 def test_a_machine_that_was_off_for_long_spreads_no_member_that_the_others_have_dropped(removal):
     world = play(f"new a b e; wait 5; stop b; wait 5; {removal}; wait 20; restart a; new d; wait 40; start b; wait 90")
