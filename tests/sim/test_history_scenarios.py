@@ -130,6 +130,11 @@ FAULTS = {
         [unsaved(leave_incarnation=0)],
         "1 departures",
     ),
+    "a member that has left without witnesses comes back after a forget": (
+        "new a b c; wait 5; split c; wait 30; stop c; wait 10; heal; stop b; wait 5; forget a c; wait 5; start b",
+        [(Roster, "_remember_prune", nothing)],
+        "1 departures",
+    ),
     "an old leave stays": (
         CRASH_AFTER_STOP + "split b; start b; wait 70",
         [(Roster, "apply_peer_failure", nothing)],

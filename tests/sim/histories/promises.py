@@ -226,8 +226,9 @@ class Promises:
         running = set(model.running())
         forgetting = model.forgotten.get(name)
         if forgetting and forgetting.witnesses & running and now < forgetting.at + REMEMBERED_S:
-            # A leave may reach members that are no witnesses, such as a paused one, and then outranks the forget.
-            if forgetting.witnesses & machine.witnesses or not (machine.witnesses or machine.status == "left"):
+            # A paused member is no witness, but may still receive a leave.
+            is_overheard = machine.status == "left" and any(0 <= machine.ended_at - at <= s for at, s in model.delays)
+            if forgetting.witnesses & machine.witnesses or not (machine.witnesses or is_overheard):
                 return {"": ""}
         allowed = {machine.status: ""}
         met_at = max(one.met.get(name, -inf) for one in running)
