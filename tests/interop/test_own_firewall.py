@@ -30,6 +30,9 @@ def test_a_node_whose_firewall_drops_its_probes_suspects_no_member(lab):
         """Return the number of gossipd's UDP packets that the firewall has stopped with EPERM."""
         return int(re.findall(r"-p udp .*-c (\d+)", net["g1"].run("iptables", "-vS", "OUTPUT"))[0])
 
+    def round_trips() -> dict[str, float | None]:
+        return {name: member.rtt_s for name, member in g1.members().items()}
+
     for _ in range(ROUNDS):
         lines = g1.log_text().count(CONCLUSION)
         for agent in (g1, s1):
@@ -38,7 +41,10 @@ def test_a_node_whose_firewall_drops_its_probes_suspects_no_member(lab):
         wait_until(lambda: stopped() >= STOPPED, "g1 has tried to probe", FAIL_S)
         assert set(g1.states().values()) == {"alive"}
         wait_until(lambda lines=lines: g1.log_text().count(CONCLUSION) > lines, "the log says why", FAIL_S)
+        before = round_trips()
         for agent in (g1, s1):
             net[agent.name].run("iptables", "-F", "OUTPUT")
+        # Until then, the next round would continue this outage, which is logged only once.
+        wait_until(lambda before=before: round_trips() != before, "a probe of g1 is acknowledged", FAIL_S)
         wait_until_all_alive(*agents)
     assert [watch.told() for watch in watches] == [[], []]
