@@ -260,6 +260,7 @@ def test_the_jobs_the_missing_services_and_the_withheld_member_of_0_4_are_restor
         ]
     agent.signal(signal.SIGTERM)
     agent.wait_for_exit()
-    assert replay((lab.directory / "state/snapshot").read_bytes()).withheld == before.withheld == {"old9"}
-    assert replay((lab.directory / "state/snapshot").read_bytes()).leave_incarnation == before.leave_incarnation == 5
+    after = replay((lab.directory / "state/snapshot").read_bytes())
+    assert after.withheld == before.withheld == {"old9"}
+    assert after.leave_incarnation == before.leave_incarnation == 5
     assert not re.search(r"(?m)^\S+ (warning|error) .*(snapshot|state/)", agent.log_text())

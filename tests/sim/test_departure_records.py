@@ -67,7 +67,7 @@ def test_a_node_starts_above_the_incarnation_of_its_last_leave(monkeypatch, depa
     assert world.hosts["c"].core.member("c").incarnation == max(leaves) + 1 > 2
 
 
-@pytest.mark.parametrize("seed", range(20, 25))
+@pytest.mark.parametrize("seed", range(20, 25))  # Without a catch-up, 20, 22 and 23 fail.
 def test_nodes_that_restart_behind_a_split_get_the_missed_events_soon_after_it(seed):
     fleet = Fleet(world := World(seed, coordinates=False, push_pull_interval_s=10**6))
     for step in "new a b c d e; wait 10; stop c d; wait 8; split c d; start c d; wait 3; event a; wait 5".split(";"):
