@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import signal
 from pathlib import Path
 from typing import Any
 
@@ -79,6 +80,25 @@ def test_a_cluster_that_died_node_by_node_recovers_from_the_last_snapshot(lab):
         path.unlink()
     lab.start(*agents)
     wait_until_all_alive(*agents)
+
+
+def test_a_daemon_starts_above_the_incarnation_of_its_leave_without_a_peer_to_prompt_it(lab):
+    """Otherwise a late copy of that leave would make a crash look like a stop."""
+    a, b = a_gossipd(lab, "a", lab.directory / "snapshot"), lab.gossipd("b")
+
+    def incarnation_of_a(observer: Gossipd) -> int:
+        with observer.client() as client:
+            return next(member.incarnation for member in client.members() if member.name == "a")
+
+    lab.start_cluster(a, b)
+    a.ctl("tags", "set", "role=web")
+    a.signal(signal.SIGINT)
+    assert a.wait_for_exit() == 0
+    wait_until(lambda: b.statuses()["a"] == "left", "b has heard the leave")
+    left_with = incarnation_of_a(b)
+    b.kill()
+    a.start()
+    assert incarnation_of_a(a) > left_with > 1
 
 
 def test_a_clone_finds_the_cluster_and_runs_only_new_events_while_the_original_runs_those_that_it_missed(lab):
