@@ -126,6 +126,13 @@ def test_the_less_known_of_two_nodes_with_one_name_stops(seed: int) -> None:
 
 
 @pytest.mark.slow
+def test_a_conflict_that_several_push_pulls_miss_is_decided_soon_after_it_is_noticed() -> None:
+    run = passing_run("namesakes-meet", seed=334127065)
+    assert number(run, "noticed_after_s") > 90.0, "the first three push/pulls no longer miss it with this seed"
+    assert number(run, "decided_after_s") < 15.0
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", sized([1], [1, 2, 3]))
 def test_the_winner_of_a_name_makes_the_loser_vote_even_if_packets_are_lost(seed: int) -> None:
     passing_run("namesakes-told", seed=seed)
