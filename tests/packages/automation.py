@@ -225,10 +225,10 @@ def check_ansible(site: Site) -> None:
     passed("Ansible creates an encrypted cluster on three machines at once, and waits for the locks of apt")
 
     assert site.key not in output
-    assert site.files_with_key(site.admin) == set()
+    assert not (found := site.files_with_key(site.admin)), found
     found = {path for path in site.files_with_key(web1) if not path.startswith("/run/credentials/")}
     assert found == {"/etc/credstore/gossipd.key", "/var/lib/gossipd/keyring"}, found
-    assert site.files_with_key(web1, "deploy") == set()
+    assert not (found := site.files_with_key(web1, "deploy")), found
     passed("the key is in no log and no temporary file, even with -vvv --diff")
 
     before = invocations()
@@ -325,10 +325,13 @@ def check_retirement_and_image(site: Site) -> Path:
     assert web3.run(block_of("machines.md", "Make a machine image", "sh")) == '/etc/gossipd/own.toml:name = "web3"\n'
     web3.run("rm /etc/gossipd/own.toml")
     web3.run("cloud-init clean --logs; rm -r /var/lib/cloud/seed")  # The seed stands in for the cloud.
-    assert site.files_with_key(web3) == set()
+    assert web3.run("findmnt -no FSTYPE /run") == "tmpfs\n"  # cloud-init's copies of the user data there are not saved.
+    assert not (saved := [path for path in site.files_with_key(web3) if not path.startswith("/run/")]), saved
     web3.power_off()
     image = site.directory / "image"
     web3.save_layer(image)
+    search = subprocess.run(["grep", "-rlF", "-D", "skip", "-e", site.key, image], capture_output=True, check=False)
+    assert search.returncode == 1, search
     site.destroy("web3")
     require_cloud_init(
         site.launch("web3", "spare1", site.user_data(), [image]), site.launch("web4", "web3", site.user_data(), [image])
