@@ -7,7 +7,8 @@ import tomllib
 from collections.abc import Iterator
 from contextlib import suppress
 
-from gossipd.config.daemon_settings import HANDLER, SERVICE
+from gossipd.config.daemon_settings import HANDLER, HANDLER_SETTINGS, SERVICE
+from gossipd.config.handlers import REPEATED_TIMEOUT_S
 from gossipd.config.schema import SETTINGS, TABLES, secret_keys
 from gossipd.config.serf_json import SETTING_BY_SERF_KEY
 from gossipd.config.source import did_you_mean
@@ -124,7 +125,8 @@ def milliseconds_warning(setting: Setting, value: object) -> str:
     if isinstance(setting.value_type, Seconds) and isinstance(value, int | float):
         with suppress(ValueError):
             setting.value_type.read(value / 1000)
-            return _milliseconds_warning(value, setting.default)
+            has_two_defaults = setting is HANDLER_SETTINGS["timeout"]
+            return _milliseconds_warning(value, REPEATED_TIMEOUT_S if has_two_defaults else setting.default)
     return ""
 
 

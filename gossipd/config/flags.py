@@ -30,6 +30,9 @@ FLAGS: dict[str, SettingFlag] = {
     "--bind": SettingFlag("network", "bind", "ADDR", "address of the gossip sockets (default: all, port 7946)"),
     "--advertise": SettingFlag("network", "advertise", "ADDR", "address that other members use to reach this node"),
     "--profile": SettingFlag("network", "profile", "NAME", "timing profile: lan (default), wan or local"),
+    "--trusted": SettingFlag(
+        "network", "trusted", "NETWORK", "public network that may join without a key", repeatable=True
+    ),
     "--join": SettingFlag("join", "seeds", "ADDR", "member to join at start-up", repeatable=True),
     "--discover": SettingFlag("discovery", "cluster", "NAME", "name of the cluster to find and join by multicast DNS"),
     "--rpc-socket": SettingFlag("rpc", "socket", "PATH", "unix socket for gossipctl"),

@@ -18,13 +18,14 @@ from gossipd.core.wire.reasons import (
     RESET,
     SERF_ERROR_TEXTS,
     TRUNCATED,
+    UNTRUSTED,
     WRONG_LABEL,
 )
 from gossipd.errors import WireError
 
 PEER_TEXT_MAX = 200  # An error message from a peer is cut to this many characters.
 
-_MISMATCH_REASONS = (*KEY_REASONS, OTHER_CLUSTER, WRONG_LABEL, RESET, CLOSED)
+_MISMATCH_REASONS = (*KEY_REASONS, OTHER_CLUSTER, UNTRUSTED, WRONG_LABEL, RESET, CLOSED)
 _HOST_UNREACHABLE = ("no route to host", "host is unreachable")  # The texts of glibc and musl for EHOSTUNREACH.
 
 

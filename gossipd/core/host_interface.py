@@ -19,6 +19,7 @@ class HostInterface:
         self.local_node = serf.local_node  # This node's tags.
         self.member_clock = serf.clocks.member
         self.missed_departures = serf.missed_departures  # The members of the snapshot that are not listed yet.
+        self.rolling_runs = serf.rolling_runs  # They ask whether a shutdown lies ahead.
         self.shared_log = serf.shared_log  # Entries for the history of all members.
         self.snapshot = serf.snapshot  # The content of the file, and its versions.
 
@@ -27,7 +28,7 @@ class HostInterface:
         self._serf.roster.member_listeners.append(listener)
 
     def watch_stops(self, listener: Callable[[], None]) -> None:
-        """Call `listener` when the kind of a member's stop changes, which causes no event."""
+        """Call `listener` when the kind of a member's stop changes or its machine is lost, which causes no event."""
         self._serf.roster.stop_listeners.append(listener)
 
     def set_observer(self, observer: MemberObserver) -> None:
@@ -37,6 +38,14 @@ class HostInterface:
     def has_found_cluster(self) -> bool:
         """True once this node has a peer's clock for user events."""
         return self._serf.events.has_found_cluster
+
+    @property
+    def has_lost_all_others(self) -> bool:
+        """True if the machines of all other members that have not left are lost, and there are such members."""
+        roster = self._serf.roster
+        failed = roster.departures.failed
+        is_alone = len(failed) + len(roster.departures.left) + 1 == len(roster.table)
+        return bool(failed) and is_alone and all(roster.table[name].is_lost for name in failed)
 
     @property
     def dropped_broadcasts(self) -> int:

@@ -51,7 +51,7 @@ class ViewReadiness:
             return "this node has rejoined, because its snapshot is damaged"
         if self.awaits_members() and self._first_member_at == inf:
             return "another member is found"
-        if node.isolated_since is not None:
+        if node.isolated_since is not None and not node.host.has_lost_all_others:
             return "a member responds again"
         return ""
 

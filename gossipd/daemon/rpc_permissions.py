@@ -1,6 +1,7 @@
 """Decides what a local user may do on the RPC socket, from the [rpc] settings and the kernel's credentials.
 
-These permissions do not apply to TCP. A TCP client may do everything once it has presented the auth key, if one is set.
+A TCP client may do everything once it has presented the auth key. If none is set, these permissions apply only to keys
+and password hashes (see rpc/tcp_users.py).
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost,
 from gossipd.client.calls import PING_QUERY, no_body
 from gossipd.client.session import Records
 from gossipd.serfcli.flags import Flags
-from gossipd.serfcli.output import CommandFailed, UsageError, format_columns, print_json, print_out
+from gossipd.serfcli.output import CommandFailed, UsageError, format_columns, print_err, print_json, print_out
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -363,6 +363,8 @@ def run_keys(flags: Flags) -> None:
         raise CommandFailed("Only one of -install, -use, -remove, or -list allowed")
     action = chosen[0]
     start_message, success_message, error_prefix = _KEY_ACTIONS[action]
+    if action == "list":
+        _require_private_output()
     with connect(flags) as client:
         print_out(f"==> {start_message}...")
         change = {"install": client.install_key, "use": client.use_key, "remove": client.remove_key}
@@ -387,7 +389,17 @@ def run_keygen() -> None:
     """Run `serf keygen`: print a new random encryption key in base64."""
     from binascii import b2a_base64
 
+    _require_private_output()
     print_out(b2a_base64(os.urandom(KEY_BYTES), newline=False).decode())
+
+
+def _require_private_output() -> None:
+    """Close the file that the output is redirected to, because it will contain keys. Raises CommandFailed."""
+    from gossipd.files.secret_output import close_output_to_others  # Most commands do not need its imports.
+
+    if error := close_output_to_others():
+        print_err(f"Error: {error}")  # On standard output, it could be taken for the key.
+        raise CommandFailed("")
 
 
 # Monitor

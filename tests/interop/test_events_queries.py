@@ -39,7 +39,7 @@ def test_the_last_of_several_coalescing_events_is_delivered(cluster, sender):
     watches = [getattr(cluster, name).watch("user:config") for name in ALL]
     with getattr(cluster, sender).client() as client:
         for number in range(3):
-            client.send_event("config", b"%d" % number)
+            client.send_event("config", b"%d" % number, coalesce=True)
     for watch in watches:
         wait_until(
             lambda watch=watch: watch.events and watch.events[-1][1].payload == b"2",

@@ -58,3 +58,18 @@ def test_an_overwritten_file_and_a_lost_keyring_are_reported_with_commands_that_
         assert "joined: 2 members, encrypted" in web2.run(line)
         web2.run("install -Dm600 /var/lib/gossipd/keyring /etc/credstore/gossipd.key")
         assert "/etc/credstore/gossipd.key" in web2.run("apt-get purge -y gossipd 2>&1")
+
+
+def test_daemons_that_were_started_by_hand_are_enabled_and_return_after_a_power_cut(installed):
+    with Booted(["web1", "web2"], layers=installed) as network:
+        web1, web2 = machines = [*network.machines.values()]
+        for machine in machines:
+            machine.run("systemctl start gossipd && ! systemctl is-enabled gossipd")
+        invited = web1.run("gossipctl invite")
+        accepted = web2.run(invited.strip().splitlines()[-1])
+        assert "enabled gossipd at boot" in invited and "enabled gossipd at boot" in accepted, invited + accepted
+        for machine in machines:
+            machine.power_fails()
+        for machine in machines:
+            machine.boot()
+        wait_until_whole(network)

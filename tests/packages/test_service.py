@@ -14,7 +14,7 @@ from tests.support.booted import Booted, Failed
 from tests.support.pings import Pings
 from tests.support.processes import WAIT_S, Watch
 
-EXPOSURE_MAX = 1.2
+EXPOSURE_MAX = 1.3  # Of this, 0.1 is for netlink, through which the daemon identifies local TCP clients.
 MEMBER_EVENTS = ("member-join", "member-leave", "member-failed", "member-update", "member-reap")
 
 
@@ -127,6 +127,25 @@ def test_a_restart_answers_a_blocking_query_and_refuses_no_connection_to_the_api
         assert after.body == before.body == {"web": ["traefik.enable=true"]}
     finally:
         web1.run("rm /etc/gossipd/api.toml && systemctl restart gossipd")
+    wait_until_whole(cluster)
+
+
+def test_the_sandboxed_daemon_reads_migrated_settings_and_tells_the_users_of_tcp_clients_apart(cluster):
+    web1 = cluster.machines["web1"]
+    as_nobody = "setpriv --reuid=nobody --regid=nogroup --clear-groups"
+    labels = API_WITH_LABELS.replace("traefik.enable=true", "traefik.http.middlewares.a.basicauth.users=ann:HASH")
+    web1.write("/etc/gossipd/api.toml", labels)
+    web1.write("/root/serf.json", '{"rpc_auth": "secret"}')
+    try:
+        web1.run("umask 022; gossipctl migrate /root/serf.json > /etc/gossipd/50-serf.toml; systemctl restart gossipd")
+        assert web1.run("stat -c %a:%G /etc/gossipd/50-serf.toml").strip() == "640:_gossipd"
+        web1.run("sed -i /^auth_key/d /etc/gossipd/50-serf.toml && systemctl reload gossipd")
+        web1.wait("curl -f localhost:8500/v1/catalog/services | grep ann:HASH", 20)
+        assert "needs rpc.read" in web1.run(f"{as_nobody} curl -sf localhost:8500/v1/catalog/services")
+        invite = "gossipctl invite --rpc-addr 127.0.0.1:7373"
+        assert "user nobody may not create invitations" in web1.run(f"{as_nobody} {invite} 2>&1 | cat || true")
+    finally:
+        web1.run("rm -f /etc/gossipd/api.toml /etc/gossipd/50-serf.toml && systemctl restart gossipd")
     wait_until_whole(cluster)
 
 

@@ -8,10 +8,10 @@ import threading
 import tomllib
 from base64 import b64encode
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
-from hashlib import sha1
+from hashlib import md5, sha1
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 from urllib.parse import urlsplit
@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 import pytest
 import tomli_w
 
+from gossipd.model.services.password_hashes import without_hashes
 from tests.support.api_client import get, read
 from tests.support.netns import Network
 from tests.support.pages import block_of, commands_in, section_of
@@ -98,21 +99,21 @@ class Site:
         if daemon.running:
             assert daemon.ctl("reload")[0] == 0
 
-    def start_traefik(self, settings: str = TRAEFIK) -> None:
-        """Start Traefik, and wait until it uses both instances."""
+    def start_traefik(self, settings: str = TRAEFIK, prefix: Sequence[str] = ()) -> None:
+        """Start Traefik behind the command `prefix`, and wait until it uses both instances."""
         assert "checkNewVersion: false" in settings and "sendAnonymousUsage: false" in settings
-        self._start("traefik", "--configFile", settings)
+        self._start("traefik", "--configFile", settings, prefix=prefix)
         self.wait_for_route(WWW, {"web1", "web2"})
 
     def start_prometheus(self, settings: str) -> None:
         self._start("prometheus", "--config.file", settings, f"--storage.tsdb.path={self._lab.directory}/series")
 
-    def _start(self, name: str, flag: str, settings: str, *options: str) -> None:
+    def _start(self, name: str, flag: str, settings: str, *options: str, prefix: Sequence[str] = ()) -> None:
         program = need_catalog_program(name, "clients of the API")
         path = self._lab.directory / f"{name}.yml"
         path.write_text(settings)
         with self.lb.place():
-            self._lab.spawn(name, ["env", "-i", program, f"{flag}={path}", *options])
+            self._lab.spawn(name, [*prefix, "env", "-i", program, f"{flag}={path}", *options])
 
     def log_of(self, name: str) -> str:
         return (self._lab.directory / f"{name}.log").read_text()
@@ -211,6 +212,35 @@ def test_traefik_applies_labels_and_follows_a_reload(site):
         site.configure(site.web1, WEB, admin_service("new"))
         wait_until(lambda: log_in(site, "new") == "web1", "the new password applies")
         assert log_in(site, "old") == 401
+
+
+def test_traefik_refuses_every_login_until_its_user_may_read_the_hashes(site):
+    admin = admin_service("secret")
+    admin["labels"] += [  # Without the router that has the login, this one would get its requests.
+        "traefik.http.routers.open.rule=Host(`admin`)",
+        "traefik.http.routers.open.priority=1",
+        "traefik.http.routers.digest.rule=Host(`digest`)",
+        "traefik.http.routers.digest.middlewares=digest",
+        "traefik.http.middlewares.digest.digestauth.users=ann:traefik:" + md5(b"ann:traefik:secret").hexdigest(),
+    ]
+    site.configure(site.web1, WEB, admin)
+    capabilities = "+net_bind_service,+dac_read_search"
+    user = ["--reuid=nobody", "--regid=65534", "--clear-groups", "--pdeathsig=KILL"]
+    site.start_traefik(prefix=["setpriv", *user, f"--inh-caps={capabilities}", f"--ambient-caps={capabilities}"])
+    site.wait_for_route("admin", {401})
+    site.wait_for_route("digest", {401})
+    stand_in = without_hashes(admin["labels"][2]).partition("=")[2]
+    assert log_in(site, "secret") == 401
+    assert site.visit("admin", Authorization="Basic " + b64encode(stand_in.encode()).decode()) == 401
+    assert site.lb.log_text().count("labels from user nobody; if that is Traefik") == 1
+
+    with site.losing_no_request():
+        site.lb.config.write_text(
+            site.lb.config.read_text() + block_of(GUIDE, "Require a login", "toml").replace('"traefik"', '"nobody"')
+        )
+        assert site.lb.ctl("reload")[0] == 0
+        wait_until(lambda: log_in(site, "secret") == "web1", "Traefik has the hashes")
+    assert log_in(site, "wrong") == 401
 
 
 def test_traefik_loses_no_request_during_a_drain_and_restarts_of_gossipd(site):

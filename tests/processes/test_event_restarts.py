@@ -71,6 +71,24 @@ def test_an_event_behind_a_slow_handler_runs_after_a_restart(lab, tmp_path):
     assert "had started before the restart" in pair.node.log_text()
 
 
+def test_an_edit_and_a_kill_lose_no_waiting_event_and_the_interrupted_run_is_a_trouble_until_it_is_reset(lab, tmp_path):
+    pair = Pair(lab, tmp_path)
+    pair.send("slow")
+    pair.node.ctl("event", "deploy", "2.1")
+    wait_until(lambda: "# run: waiting" in (tmp_path / "snapshot").read_text(), "the snapshot has the event")
+    pair.node.kill()
+    pair.node.options = [option.replace("echo ", "echo new-") for option in pair.node.options]
+    pair.start()
+    wait_until(lambda: "new-deploy2.1" in pair.ran.read_text(), "the edited script has run")
+    pair.stop()
+    pair.start()
+    wait_until(lambda: "event slow has no result" in " ".join(pair.sender.ctl("status")[1].split()), "ana knows")
+    assert "gossipctl reset-failed slow" in pair.node.ctl("status")[1]
+    assert pair.node.ctl("reset-failed", "slow") == (0, "reset: slow\n", "")
+    assert pair.node.ctl("reset-failed", "slow")[0] == 3
+    wait_until(lambda: pair.sender.ctl("status")[0] == 0, "all is well")
+
+
 def test_an_event_runs_once_with_a_full_disk_and_after_its_repair(lab, tmp_path):
     pair = Pair(lab, tmp_path)
     (tmp_path / "full").touch()

@@ -179,3 +179,10 @@ def test_a_run_outlasts_the_removal_of_its_own_program(lab, line, script, status
     )
     assert (done.returncode, copy.exists()) == (status, False), done.stderr
     assert text in done.stdout + done.stderr
+
+
+@pytest.mark.slow
+def test_the_pings_of_a_wait_get_a_report_from_each_member_and_are_not_logged(lab, ctl, example):
+    start_members(lab, example, ("web1",))
+    assert ctl("exec", "--node=web1", "--batch=1", "--wait=1m", "--", "true")[::2] == (0, "")
+    assert "_serf_ping" not in (lab.directory / "lb.log").read_text()

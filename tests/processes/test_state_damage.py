@@ -25,7 +25,8 @@ DAMAGE = {
     "emptied": lambda path: os.truncate(path, 0),
     "truncated": lambda path: os.truncate(path, path.stat().st_size // 2),
 }
-HARMLESS = ("snapshot.running", "snapshot.alerts-")  # They only count crashes, and prevent a repeated alert.
+# These only count crashes, prevent a repeated alert, and remember the former handlers and their failures.
+HARMLESS = ("snapshot.running", "snapshot.alerts-", "snapshot.handlers")
 ENCRYPTED_STREAM = 10
 
 

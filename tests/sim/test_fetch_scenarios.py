@@ -228,7 +228,7 @@ def test_a_member_that_takes_the_query_for_a_ping_is_unsupported(monkeypatch, ac
     def decode_as_serf_does(payload):
         message = messages.decode(payload)
         has_body = isinstance(message, messages.QueryMessage) and message.body
-        return replace(message, name=messages.PING, body=b"") if has_body else message
+        return replace(message, name=messages.PING, body=b"", results=False) if has_body else message
 
     monkeypatch.setattr(serf_module, "decode", decode_as_serf_does)
     asked = run_query(world, "n0", with_results(LARGE, ack=ack))

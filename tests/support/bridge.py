@@ -17,8 +17,8 @@ GROUP_V6 = "ff02::fb"
 class Bridge(Network):
     """Hosts that can send multicast packets as soon as they are created.
 
-    They have default routes, without which Serf's agent crashes, and skip IPv6 duplicate address detection. `ipv4` and
-    `ipv6` select their address families. `gossip` is the IP version that the agents gossip over, 4 or 6.
+    They have default routes, without which Serf's agent crashes. `ipv4` and `ipv6` select their address families.
+    `gossip` is the IP version that the agents gossip over, 4 or 6.
     """
 
     def __init__(self, lab: Lab, names: Iterable[str], ipv4: bool = True, ipv6: bool = True, gossip: int = 4) -> None:
@@ -29,14 +29,7 @@ class Bridge(Network):
         self._serf_options = ["-discover=app", *(["-iface=eth0"] if ipv4 and ipv6 else [])]
         for number, name in enumerate(names, 1):
             host = self[name]
-            host.run(
-                "sh",
-                "-c",
-                f"echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_dad;"
-                f"echo {int(not ipv6)} >/proc/sys/net/ipv6/conf/all/disable_ipv6",
-            )
-            host.run("ip", "link", "set", "eth0", "down")
-            host.run("ip", "link", "set", "eth0", "up")
+            host.run("sh", "-c", f"echo {int(not ipv6)} >/proc/sys/net/ipv6/conf/all/disable_ipv6")
             host.run("ip", "route", "add", "default", "dev", "eth0")
             if not ipv4:
                 host.run("ip", "-4", "addr", "flush", "dev", "eth0")

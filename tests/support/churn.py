@@ -33,11 +33,13 @@ from gossipd.core.wire.messages import PING, USER, Ack, Alive, Dead, Ping, PushP
 from gossipd.core.wire.packet import Envelope
 from gossipd.core.wire.stream import encode_push_pull
 from gossipd.daemon import app
+from gossipd.daemon.api_access import ApiAccess
 from gossipd.daemon.frontend import Frontend
 from gossipd.daemon.handlers.launch.launcher import Finish, Launcher
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.net.sockets import UdpPort
 from gossipd.daemon.rpc.backend import Backend
+from gossipd.daemon.rpc_permissions import Permissions
 from tests.support.crowd import serf_state
 from tests.support.memory import MemoryNetwork, MemoryPort
 from tests.support.name_server import framed, query
@@ -318,8 +320,12 @@ class VirtualSite:
     def _sockets(self, config: Config, *_: object) -> SimpleNamespace:
         """Return a stand-in for `ListeningSockets`."""
         gossip, dns, api = (self._port((config.network.bind, port)) for port in (GOSSIP_PORT, DNS_PORT, API_PORT))
-        unused = dict.fromkeys(("move", "set_permissions", "poll_faults", "close"), lambda *_, **__: None)
-        return SimpleNamespace(udp=gossip, tcp=gossip, dns=(dns, dns), api=api, rpc=[], rpc_address="", **unused)
+        methods = "move", "set_permissions", "require_secrets", "poll_faults", "close"
+        unused = dict.fromkeys(methods, lambda *_, **__: None)
+        access = ApiAccess(config.api.token, Permissions(0))
+        return SimpleNamespace(
+            udp=gossip, tcp=gossip, dns=(dns, dns), api=api, api_access=access, rpc=[], rpc_address="", **unused
+        )
 
 
 async def _without_thread(work: Callable[[], object], **options: object) -> object:

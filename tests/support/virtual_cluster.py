@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from gossipd.client.blocking import ClientError, ConnectionLost, Member, Query, RollingRun, Unreachable
+from gossipd.model.members.shutdowns import NO_SHUTDOWN, Shutdown
 
 EPOCH = 1_700_000_000.0
 PING_TIMEOUT_S = 3.2
@@ -25,7 +26,9 @@ class Machine:
     is_running: bool = True
     listed_tags: dict[str, str] = field(default_factory=dict)
     listed_status: str = "alive"  # may also be "suspect"
+    listed_stop: str | None = None
     outcome: str = "ok"  # or "failed", "no handler", "unsupported", "unknown" or "running"
+    shutdown: Shutdown | None = NO_SHUTDOWN  # None if the member only acknowledges pings
 
 
 @dataclass
@@ -155,6 +158,7 @@ class ClusterClient:
                     "Tags": dict(machine.listed_tags),
                     "Status": machine.listed_status.replace("suspect", "alive"),
                     "State": machine.listed_status,
+                    "Stop": machine.listed_stop,
                 }
             )
             for name, machine in self._cluster.machines.items()
@@ -179,7 +183,9 @@ class ClusterClient:
         return Query(self._run_scripts(reached))
 
     def _ping(self, reached: list[str]) -> Iterator[dict[str, Any]]:
-        yield from ({"Type": "ack", "From": node} for node in reached)
+        for node in reached:
+            shutdown = self._cluster.machines[node].shutdown
+            yield {"From": node} | ({"Type": "response", "Payload": shutdown.encode()} if shutdown else {"Type": "ack"})
         self._cluster.sleep(PING_TIMEOUT_S)
         yield {"Type": "done"}
 
@@ -205,7 +211,8 @@ def virtual_cluster(monkeypatch: Any) -> Cluster:
     for module in ("reconnection", "rolling", "readiness"):
         monkeypatch.setattr(f"gossipd.client.operations.{module}.monotonic", lambda: cluster.now)
         monkeypatch.setattr(f"gossipd.client.operations.{module}.sleep", cluster.sleep)
-    monkeypatch.setattr("gossipd.client.operations.signing.time", lambda: EPOCH + cluster.now)
+    for module in ("signing", "pending_shutdowns"):
+        monkeypatch.setattr(f"gossipd.client.operations.{module}.time", lambda: EPOCH + cluster.now)
     return cluster
 
 

@@ -28,5 +28,5 @@ def run_unsigned(sender: QuerySender, targets: Targets, skipped: Container[str] 
     if recipients or targets.nodes is None:  # a query without names goes to all members
         query, summary.interruption = sender.send(recipients, targets.tags)
         summary.add(query, targets.alive if query.silent is None and not targets.filter_error else query.silent)
-    summary.add_not_alive(targets, is_rolling=False)
+    summary.add_not_alive(targets)
     return summary

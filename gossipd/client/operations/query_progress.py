@@ -7,6 +7,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from gossipd.client.blocking import RollingRun
+from gossipd.model.members.shutdowns import NO_SHUTDOWN, Shutdown
 from gossipd.model.services.tags import Announcement
 
 
@@ -18,6 +19,7 @@ class Obstacle(Enum):
     SERVICES_NOT_UP = auto()
     LAST_INSTANCE = auto()  # it is in the next batch, outside of which one of its services is not up anywhere
     NO_ACK = auto()  # it is listed as ready, but does not acknowledge a ping
+    SHUTDOWN = auto()  # its machine is about to reboot or power off
     NO_DAEMON = auto()  # the local daemon cannot be asked
     UNVERIFIED = auto()  # the run ended before the member had settled
 
@@ -32,6 +34,7 @@ class Unready(NamedTuple):
     pinged: tuple[str, ...] = ()  # with NO_ACK, the services that the ping required to be up
     error: str = ""  # with NO_DAEMON
     needed: tuple[str, ...] = ()  # with LAST_INSTANCE, those services
+    shutdown: Shutdown = NO_SHUTDOWN  # with SHUTDOWN
 
 
 class Hold(NamedTuple):
@@ -87,6 +90,12 @@ class Observer:
 
     def on_own_node(self, name: str, is_last: bool) -> None:
         """The daemon's own node is in a paced run, which cannot go on if the script shuts that node down."""
+
+    def on_own_shutdown(self, name: str, shutdown: Shutdown) -> None:
+        """The daemon's own node has come last and is about to shut down, which the run does not wait for."""
+
+    def on_shutdowns_unknown(self, names: list[str]) -> None:
+        """These members do not report whether they are about to shut down, so the run cannot wait for that."""
 
     def on_down_first(self, members: dict[str, list[str]]) -> None:
         """Members go first because services are down on them that others have up. They are listed by service."""

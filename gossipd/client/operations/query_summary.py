@@ -63,15 +63,12 @@ class QuerySummary:
         else:
             self.no_ack = (self.no_ack or []) + [name for name in expected if name not in assigned]
 
-    def add_not_alive(self, targets: Targets, *, is_rolling: bool) -> None:
-        """Record the targets that were not alive when the query started, except those that responded after all.
-
-        Such a member is missed if it was named, or if a rolling run should have included it.
-        """
+    def add_not_alive(self, targets: Targets, *, is_signed: bool = False, is_rolling: bool = False) -> None:
+        """Record the targets that were not alive when the query started, except those that responded after all."""
         reached = {*self.acked, *self.answered, *self.done, *self.failed, *self.no_result}
         self.not_alive = [name for name in targets.not_alive if name not in reached]
-        required = targets.named.union(targets.expected_back if is_rolling else ())
-        self.missed = [name for name in self.not_alive if name in required]
+        required = targets.required(is_signed=is_signed, is_rolling=is_rolling)
+        self.missed = [name for name in required if name not in reached]
 
     @property
     def unsure(self) -> list[str]:

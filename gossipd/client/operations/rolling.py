@@ -112,6 +112,8 @@ class _RollingRun:
         self._own_name = _own_name(self._sender.client, self._plan)
         self._batches = choose_batches(self._own_name, self._targets, self._plan, self._readiness, self._observer)
         self._names = [name for batch in self._batches for name in batch]
+        if self._readiness and self._own_name in self._batches[-1]:
+            self._readiness.shutdowns.last_own_name = self._own_name
 
     def _run_batches(self) -> None:
         readiness = self._readiness

@@ -20,8 +20,10 @@ from gossipd.core.api.documents import (
     NodeCheck,
     NodeEntry,
     Parts,
+    Redacted,
     as_unicode,
     encode,
+    encode_items,
 )
 from gossipd.core.api.requests import ANY_STATE, Route, Selection
 from gossipd.core.swim.table import Member
@@ -41,15 +43,26 @@ class Body:
     def __init__(self) -> None:
         self.size = 0
         self.chunks: list[list[Parts]] = []
+        self.is_redacted = False
         self._chunk_ends_at = 0
+        self._hidden_bytes = 0  # The originals are so much longer.
 
     def extend(self, items: Iterable[Parts]) -> None:
         for parts in filter(None, items):
-            if self.size >= self._chunk_ends_at:
+            size = max(self.size, self.original_size)
+            if size >= self._chunk_ends_at:
                 self.chunks.append([])
-                self._chunk_ends_at = self.size + CHUNK_BYTES
+                self._chunk_ends_at = size + CHUNK_BYTES
             self.chunks[-1].append(parts)
             self.size += sum(map(len, parts))
+            if Redacted in map(type, parts):
+                self.is_redacted = True
+                self._hidden_bytes += sum(len(_original(part)) - len(part) for part in parts)
+
+    @property
+    def original_size(self) -> int:
+        """The size with the password hashes."""
+        return self.size + self._hidden_bytes
 
     @property
     def is_empty(self) -> bool:
@@ -57,9 +70,14 @@ class Body:
 
 
 @lru_cache(maxsize=CHUNKS_CACHED_MAX)
-def chunk_of(body: Body, number: int) -> bytes:
+def chunk_of(body: Body, number: int, with_hashes: bool = False) -> bytes:
     """Return one piece of a complete body."""
-    return b"".join(chain.from_iterable(body.chunks[number]))
+    parts = chain.from_iterable(body.chunks[number])
+    return b"".join(map(_original, parts) if with_hashes else parts)
+
+
+def _original(part: bytes) -> bytes:
+    return part.original if isinstance(part, Redacted) else part
 
 
 def answer(directory: Directory, selection: Selection, own: Member) -> Iterable[Parts]:
@@ -176,7 +194,7 @@ def _services(directory: Directory, selection: Selection) -> Iterator[Parts]:
 def _unique(texts: Iterable[str]) -> Iterator[Parts]:
     seen = set()
     for text in texts:
-        yield () if text in seen else encode(text)
+        yield () if text in seen else (encode_items([text]),)
         seen.add(text)
 
 

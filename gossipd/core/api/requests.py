@@ -76,7 +76,8 @@ class Request(NamedTuple):
     selection: Selection
     known_index: int
     wait_s: float
-    has_token: bool = False
+    token: bytes = b""  # as the client has sent it
+    names_loopback: bool = False  # True if the header Host does
 
 
 def split_target(target: str) -> tuple[str, Parameters]:

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from gossipd.base.text import to_bytes
 from gossipd.core.effects import Effect
 from gossipd.core.events import UserEvent
 from gossipd.core.serf.event_history import HandlerRun
@@ -27,6 +28,14 @@ MARKS_MAX = 4096
 
 REJOIN_WAIT_S = 10.0
 """For this long after the start, a replay waits for the node to find its cluster, which may have a mark."""
+
+RUN_OVERHEAD_BYTES = 200
+"""A run's line in the snapshot is at most this much longer than the name and the payload in hexadecimal."""
+
+
+def saved_bytes_max(event: UserEvent) -> int:
+    """Return the most that a run for this event takes of the snapshot's RUNS_BYTES_MAX."""
+    return RUN_OVERHEAD_BYTES + 2 * (len(to_bytes(event.name)) + len(event.payload or b""))
 
 
 class HandlerRuns(Component):

@@ -22,6 +22,8 @@ class DepartureTime:
     since: float
     incarnation: int
     is_secondhand: bool = False
+    is_lost: bool = False  # See members/lost_machines.py.
+    is_silent: bool = False  # Its machine will be lost unless the member returns.
 
 
 @dataclass(slots=True)
@@ -54,6 +56,8 @@ class RestoredState:
     withheld: frozenset[str] = frozenset()  # The same.
     is_rekeyed: bool = False  # The node has started with another key, and has had no push/pull since.
     leave_incarnation: int = 0  # The incarnation in this node's last leave message.
+    mdns_names: tuple[str, ...] = ()  # Those of the members; see swim/admission.py.
+    named: tuple[Address, ...] = ()  # The addresses of the members that have shown an mDNS name.
     wall_offset_s: float = field(default=0.0, compare=False)  # With this, the parser has converted the Unix times.
     booted_at: float = field(default=inf, compare=False)  # The machine's last boot, if it is known.
 
@@ -132,6 +136,8 @@ class RestoredState:
         self.pruned = {}
         self.silences = {}
         self.withheld = frozenset()
+        self.mdns_names = ()
+        self.named = ()
         self.clock = self.event_clock = self.query_clock = self.horizon = 0
 
     def peers(self, local_name: str) -> dict[str, Address]:
@@ -168,6 +174,7 @@ class RestoredState:
                     ltime=self.status_ltimes.get(name, 0),
                     last_stop=self.stops.get(name, NO_STOP),
                     is_secondhand=time.is_secondhand,
+                    is_lost=time.is_lost,
                 )
             )
         return entries

@@ -22,6 +22,8 @@ gossipd adds these lines, which Serf skips as comments:
     # since: NAME TIME NUMBER   When a member departed, in Unix seconds, and its incarnation. A failed member with a
                                 time but no metadata has been reaped, and is missing.
     # secondhand: NAME          This node knows a departed member only from the record of a peer.
+    # silent: NAME              A member's machine has been silent since its failure (see members/lost_machines.py).
+    # lost: NAME                A departed member's machine has been silent for too long.
     # withheld: NAME            The cluster does not know a former member, so this node does not pass it on.
     # horizon: N                Stale records count only from this Lamport time on. The default lies above `clock`.
     # stopped: NAME HEX         The metadata of a member that stopped for a while.
@@ -32,6 +34,8 @@ gossipd adds these lines, which Serf skips as comments:
                                 above do not count. Adding or removing a name changes nothing else, so that a running
                                 cluster can be given a name.
     # invited                   The cluster's name came with an invitation, and is not in the settings.
+    # mdns: NAME...             The mDNS names of the cluster (see swim/admission.py).
+    # named: HOST:PORT          The member at this address has shown an mDNS name.
     # events: TIME N TIME N     The first four fields of `EventHistory`. A later `event-clock` line, which Serf has
                                 appended, makes the history void.
     # event: N HEX              The Lamport time and the digest of a user event that was delivered or skipped.
@@ -51,6 +55,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from gossipd.base.text import to_bytes, to_text
+from gossipd.core.addresses import Address, format_address, parse_address
 from gossipd.core.events import UserEvent
 from gossipd.core.serf.event_history import EventHistory, HandlerRun, UnsentEvent
 from gossipd.core.serf.lamport import LTIME_LIMIT
@@ -58,7 +63,7 @@ from gossipd.core.serf.members.departures import PRUNED_MAX, Prune
 from gossipd.core.serf.messages import UserEventMessage, decode, encode_user_event
 from gossipd.core.serf.restored_state import DepartureTime, RestoredState
 from gossipd.core.serf.silences.codec import RECORDS_MAX, decode_silence, encode_silence
-from gossipd.core.wire.codec import NAME_MAX
+from gossipd.core.wire.codec import NAME_MAX, valid_mdns_names
 from gossipd.errors import WireError
 from gossipd.model.members.stops import Stop
 
@@ -83,12 +88,16 @@ _FAILED = b"# failed: "
 _LEFT = b"# left: "
 _SINCE = b"# since: "
 _SECONDHAND = b"# secondhand: "
+_SILENT = b"# silent: "
+_LOST = b"# lost: "
 _WITHHELD = b"# withheld: "
 _HORIZON = b"# horizon: "
 _TAGS = b"# tags: "
 _STOPPED = b"# stopped: "
 _CLUSTER = b"# cluster: "
 _INVITED = b"# invited"
+_MDNS = b"# mdns: "
+_NAMED = b"# named: "
 _REKEYED = b"# rekeyed"
 _STATUS = b"# status: "
 _STOP = b"# stop: "
@@ -136,6 +145,7 @@ class SnapshotParser:
         self._tags: dict[str, bytes] = {}
         self._stopped: dict[str, bytes] = {}
         self._withheld: set[str] = set()
+        self._named: list[Address] = []
         self._has_clock = False
         self._has_horizon = False
         self._runs_bytes = 0
@@ -166,6 +176,7 @@ class SnapshotParser:
         if not self._has_horizon:
             restored.horizon = _default_horizon(restored)
         restored.withheld = frozenset(filter(restored.lists, self._withheld))
+        restored.named = tuple(self._named) if restored.mdns_names else ()
         restored.tags = self._decode_metadata(self._tags)
         restored.stopped = self._decode_metadata(self._stopped)
         restored.ends_in_newline = not self._partial_line and not self._skipping_line
@@ -219,6 +230,11 @@ class SnapshotParser:
             restored.key_fingerprint = to_text(line.removeprefix(_KEY).strip())
         elif line.startswith(_CLUSTER):
             self._apply_cluster(to_text(line.removeprefix(_CLUSTER)))
+        elif line.startswith(_MDNS):
+            restored.mdns_names = valid_mdns_names(line.removeprefix(_MDNS).split())
+        elif line.startswith(_NAMED) and len(self._named) < self._members_max:
+            with suppress(ValueError):
+                self._named.append(parse_address(to_text(line.removeprefix(_NAMED)), 0))
         elif line.startswith(_SILENCE):
             self._parse_silence(line)
         elif line == _REKEYED:
@@ -236,6 +252,10 @@ class SnapshotParser:
             restored.pruned[name] = Prune(int(fields[3]), float(fields[2]) - self._wall_offset_s)
         elif line.startswith(_SECONDHAND) and (name := to_text(line.removeprefix(_SECONDHAND))) in restored.times:
             restored.times[name] = replace(restored.times[name], is_secondhand=True)
+        elif line.startswith(_SILENT) and (name := to_text(line.removeprefix(_SILENT))) in restored.times:
+            restored.times[name] = replace(restored.times[name], is_silent=True)
+        elif line.startswith(_LOST) and (name := to_text(line.removeprefix(_LOST))) in restored.times:
+            restored.times[name] = replace(restored.times[name], is_lost=True)
         elif line.startswith(_WITHHELD) and restored.lists(name := to_text(line.removeprefix(_WITHHELD))):
             self._withheld.add(name)
         elif fields := _HORIZON_LINE.fullmatch(line):
@@ -375,6 +395,10 @@ def serialize(state: RestoredState, wall_offset_s: float, *, has_left: bool) -> 
         lines.append(_CLUSTER + to_bytes(state.cluster))
         if state.invited:
             lines.append(_INVITED)
+    if state.mdns_names:
+        lines.append(_MDNS + to_bytes(" ".join(state.mdns_names)))
+        listed = {*state.alive.values(), *state.failed.values(), *state.left.values()}
+        lines += [_NAMED + to_bytes(address) for address in map(format_address, state.named) if address in listed]
     for keyword, addresses in (_ALIVE, state.alive), (_FAILED, state.failed), (_LEFT, state.left):
         lines += [keyword + to_bytes(f"{name} {address}") for name, address in addresses.items()]
     for keyword, metadata in (_TAGS, state.tags), (_STOPPED, state.stopped):
@@ -382,6 +406,8 @@ def serialize(state: RestoredState, wall_offset_s: float, *, has_left: bool) -> 
     for name, time in state.times.items():
         lines.append(_SINCE + to_bytes(f"{name} {max(0.0, time.since + wall_offset_s):.3f} {time.incarnation}"))
     lines += [_SECONDHAND + to_bytes(name) for name, time in state.times.items() if time.is_secondhand]
+    lines += [_SILENT + to_bytes(name) for name, time in state.times.items() if time.is_silent]
+    lines += [_LOST + to_bytes(name) for name, time in state.times.items() if time.is_lost]
     lines += [_WITHHELD + to_bytes(name) for name in sorted(filter(state.lists, state.withheld))]
     if state.horizon != _default_horizon(state):
         lines.append(_HORIZON + b"%d" % state.horizon)

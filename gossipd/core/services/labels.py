@@ -15,6 +15,7 @@ from gossipd.core.serf.blobs.references import is_reference, reference_to, refer
 from gossipd.core.wire.codec import pack, split_map, take_list, take_map, unpack_map
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
+from gossipd.model.services.password_hashes import without_hashes
 
 LABELS_BYTES_MAX = 16 << 10
 """The size limit of a member's blob."""
@@ -47,6 +48,15 @@ def decode_labels(blob: bytes) -> dict[str, ServiceLabels]:
         meta = tuple((_text(key), _text(value)) for key, value in take_map(fields, b"meta").items())
         services[to_text(name)] = ServiceLabels(tuple(map(_text, take_list(fields, b"labels"))), meta)
     return services
+
+
+def has_password_hashes(blob: bytes) -> bool:
+    """Return True if `blob` is one of labels, and one of those has password hashes."""
+    try:
+        services = decode_labels(blob) if len(blob) <= LABELS_BYTES_MAX else {}
+    except WireError:
+        return False
+    return any(without_hashes(label) != label for service in services.values() for label in service.labels)
 
 
 def _text(value: object) -> str:

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from gossipd.core.addresses import is_loopback
 from gossipd.core.swim.table import Member
 from gossipd.model.health.advice import Advice, advise, command, shell_word
-from gossipd.model.services.catalog import Catalog, Instance
+from gossipd.model.services.catalog import Catalog, Instance, is_elsewhere
 from gossipd.model.services.tags import CONNECTION_FAILURES, ServiceState, is_failed_check
 
 
 def is_outside(instance: Instance[Member]) -> bool:
     """Return True if an instance need not run on its member's machine."""
-    host, member = instance.host, instance.member
-    if host and is_loopback(host):
-        return is_loopback(member.address[0])  # All members are then on one machine, and can share a server there.
-    return host not in ("", member.address[0])
+    return is_elsewhere(instance.host, instance.member.host)
 
 
 def fails_outside(instance: Instance[Member]) -> bool:

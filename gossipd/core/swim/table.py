@@ -98,6 +98,7 @@ class Member:
     shown: tuple[Status, Address, bytes] | None = None  # The status, address and metadata in that event.
     rtt_s: float | None = None  # The median of the latest round-trip times.
     is_secondhand: bool = False  # It has departed, and this node knows it only from the record of a peer.
+    is_lost: bool = False  # It has departed, and its machine has been silent. See serf/members/lost_machines.py.
 
     def __post_init__(self) -> None:
         self.address = address_of(self.addr, self.port)
@@ -140,6 +141,10 @@ class Member:
         """Change the member's status in the Serf layer, and record the time of the change."""
         self.status = status
         self.since = now
+
+    @property
+    def host(self) -> str:
+        return self.address[0]
 
     @property
     def stop(self) -> str:

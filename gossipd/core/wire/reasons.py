@@ -16,6 +16,7 @@ WRONG_LABEL = "wrong label"  # the peer's label differs from ours, or only one s
 DECRYPT_FAILED = "decrypt failed"  # none of our keys decrypts the input
 PLAINTEXT_REFUSED = "plaintext refused"  # we have a key, but the peer did not encrypt
 OTHER_CLUSTER = "another cluster"  # the peer's cluster has a different name, or none
+UNTRUSTED = "untrusted host"  # we have no key, and the peer is a stranger (daemon/net/trusted_hosts.py)
 NO_KEY = "no key"  # the peer encrypted, but we have no key
 TOO_LARGE = "too large"  # the input exceeds a limit on bytes, parts or entries
 TOO_DEEP = "too deep"  # layers or containers are nested too deeply

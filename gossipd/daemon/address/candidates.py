@@ -9,19 +9,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
-from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_network
+from ipaddress import IPv4Interface, IPv6Interface, ip_address
 
 from gossipd.daemon.net import interfaces
 
-PRIVATE_NETWORKS = (
-    ip_network("10.0.0.0/8"),  # RFC 1918
-    ip_network("172.16.0.0/12"),  # RFC 1918
-    ip_network("192.168.0.0/16"),  # RFC 1918
-    ip_network("100.64.0.0/10"),  # RFC 6598
-    ip_network("fc00::/7"),  # RFC 4193
-)
-"""The networks whose addresses are preferred for advertising. The `is_private` of `ipaddress` would not do: it omits
-RFC 6598, and includes the ranges that are reserved for documentation."""
 GUEST_NETWORK_PREFIXES = ("docker", "podman", "virbr", "lxcbr", "lxdbr", "cni", "flannel", "cilium_", "kube-")
 """Container and VM managers give their own networks interface names that start with one of these."""
 GUEST_PORT_PREFIXES = ("veth", "vnet", "tap", "vif", "fwpr")
@@ -147,6 +138,6 @@ def lasting_candidate(host: str, ipv4_only: bool) -> Candidate | None:
 
 
 def is_private(host: str) -> bool:
-    """Return True if the numeric address `host` is in one of the PRIVATE_NETWORKS."""
+    """Return True if the numeric address `host` is in one of the private networks."""
     address = ip_address(host)
-    return any(address in network for network in PRIVATE_NETWORKS)
+    return any(address in network for network in interfaces.PRIVATE_NETWORKS)

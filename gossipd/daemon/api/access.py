@@ -8,7 +8,6 @@ from http import HTTPStatus
 import h11
 
 from gossipd.base.text import to_bytes, to_text
-from gossipd.config.daemon_settings import ApiSection
 from gossipd.core.api.requests import PUBLIC_ROUTES, Refusal, Request, parse_request, split_target
 from gossipd.model.loopback_host import LOOPBACK_HOST
 
@@ -18,30 +17,36 @@ READ_ONLY = (
 )
 
 
-def admit(head: h11.Request, settings: ApiSection) -> Request:
+def admit(head: h11.Request, token: str, datacenter: str) -> Request:
     """Return what a request asks for. Raises Refusal."""
     headers = dict(head.headers)
     path, parameters = split_target(to_text(head.target))
     is_loopback = bool(LOOPBACK_HOST.fullmatch(to_text(headers.get(b"host", b""))))
-    has_token = False
     if _may_be_from_page(headers, is_loopback):
         raise Refusal(HTTPStatus.FORBIDDEN, "web pages may not use this API; for a browser, run: gossipctl web")
-    if settings.token:
-        scheme, _, credentials = headers.get(b"authorization", b"").partition(b" ")
-        bearer = credentials.strip() if scheme.lower() == b"bearer" else b""
-        token = headers.get(b"x-consul-token") or bearer or to_bytes(parameters.get("token", [""])[0])
-        has_token = compare_digest(token, to_bytes(settings.token))
-        if not has_token and path not in PUBLIC_ROUTES:
-            raise Refusal(HTTPStatus.FORBIDDEN, "the token is wrong or missing; send api.token as X-Consul-Token")
-    elif not is_loopback:
-        raise Refusal(HTTPStatus.FORBIDDEN, "without api.token, the Host must be localhost or a loopback address")
+    scheme, _, credentials = headers.get(b"authorization", b"").partition(b" ")
+    bearer = credentials.strip() if scheme.lower() == b"bearer" else b""
+    sent = headers.get(b"x-consul-token") or bearer or to_bytes(parameters.get("token", [""])[0])
+    authorize(path, sent, is_loopback, token)
     if head.method != b"GET":
         raise Refusal(HTTPStatus.METHOD_NOT_ALLOWED, READ_ONLY)
     if b"transfer-encoding" in headers or headers.get(b"content-length", b"").strip(b"0"):
         raise Refusal(HTTPStatus.BAD_REQUEST, "a request may not have a body; put its parameters into the URL")
     for key, header in (("ns", b"x-consul-namespace"), ("partition", b"x-consul-partition")):
         parameters.setdefault(key, []).append(to_text(headers.get(header, b"")))
-    return parse_request(path, parameters, settings.datacenter)._replace(has_token=has_token)
+    return parse_request(path, parameters, datacenter)._replace(token=sent, names_loopback=is_loopback)
+
+
+def authorize(path: str, sent: bytes, names_loopback: bool, token: str) -> bool:
+    """Return True if the client has `sent` the token, and False if it needs none. Raises Refusal."""
+    if not token:
+        if not names_loopback:
+            raise Refusal(HTTPStatus.FORBIDDEN, "without api.token, the Host must be localhost or a loopback address")
+        return False
+    has_token = compare_digest(sent, to_bytes(token))
+    if not has_token and path not in PUBLIC_ROUTES:
+        raise Refusal(HTTPStatus.FORBIDDEN, "the token is wrong or missing; send api.token as X-Consul-Token")
+    return has_token
 
 
 def _may_be_from_page(headers: dict[bytes, bytes], is_loopback: bool) -> bool:

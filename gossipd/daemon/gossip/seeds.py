@@ -89,9 +89,14 @@ class Seeds:
             seed.source.pause_max_s = join.retry_interval_s
             self._seeds[text] = seed
         for removed in previous.values():
-            self._engine.run_in_core(partial(self._rejoiner.offer, removed.source, ()))
+            self._offer(removed, [])
         self._rejoiner.replay = join.replay
         self._scope.cancel()
+
+    def _offer(self, seed: Seed, addresses: list[Address]) -> None:
+        """Replace the addresses of a seed, which the node joins and trusts."""
+        self._engine.trusted.offer(seed, addresses)
+        self._engine.run_in_core(partial(self._rejoiner.offer, seed.source, addresses))
 
     async def run(self) -> None:
         """Keep joining the seeds until the daemon stops or leaves. The tasks restart after each `replace`."""
@@ -209,7 +214,7 @@ class Seeds:
                 with self._engine.guard:
                     # If the look-up fails, the previous addresses may still be right.
                     addresses = await self._resolve(seed) or [*seed.source.addresses]
-                    self._engine.run_in_core(partial(self._rejoiner.offer, seed.source, addresses))
+                    self._offer(seed, addresses)
             longest_s = self._join.retry_interval_s
             if not self._engine.node.live_addresses():
                 longest_s = min(longest_s, ALONE_PAUSE_S)

@@ -1,7 +1,7 @@
 """Asks the kernel for this machine's network interfaces and their IP addresses.
 
-IPv4 addresses and interface flags come from the ioctls in netdevice(7), and IPv6 addresses and routes from /proc. The
-service's sandbox allows no netlink sockets.
+IPv4 addresses and interface flags come from the ioctls in netdevice(7), and IPv6 addresses and routes from /proc.
+Unlike netlink, these also work in a sandbox that allows only the address families for IP.
 
 The ioctls know an IPv4 address by its label, and assume that this is the interface's name or an alias such as "eth0:1".
 For any other label, `_interface_with` and `_routed_prefix_length` find the interface and the network.
@@ -23,6 +23,15 @@ from typing import NamedTuple
 from gossipd.core.addresses import WILDCARDS, Address
 from gossipd.errors import GossipdError
 
+PRIVATE_NETWORKS = (
+    ip_network("10.0.0.0/8"),  # RFC 1918
+    ip_network("172.16.0.0/12"),  # RFC 1918
+    ip_network("192.168.0.0/16"),  # RFC 1918
+    ip_network("100.64.0.0/10"),  # RFC 6598
+    ip_network("fc00::/7"),  # RFC 4193
+)
+"""The networks that are preferred for advertising, and trusted without a key. The `is_private` of `ipaddress` would
+not do: it omits RFC 6598, and includes the ranges that are reserved for documentation."""
 LINK_LOCAL_PREFIXES = ("169.254.", "fe8", "fe9", "fea", "feb")
 """A link-local address, as the kernel formats it, starts with one of these."""
 _LOOPBACK_PREFIXES = ("127.", "::1")

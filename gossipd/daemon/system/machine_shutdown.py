@@ -1,8 +1,10 @@
-"""Finds out whether systemd stops only the daemon, or reboots or powers off the machine.
+"""Finds out whether a shutdown lies ahead, and whether systemd stops only the daemon or the whole machine.
 
 The daemon cannot ask: its user needs D-Bus for that, which may be missing or already stopped. The unit therefore saves
 the output of `systemctl list-jobs` before it sends the signal, in the file that GOSSIPD_JOBS names. It appends
 when timers.target was stopped, which a shutdown does at once because no unit is ordered after it.
+
+Before that signal, two files announce a shutdown: logind's schedule, and the marker of gossipd-shutdown.service.
 """
 
 from __future__ import annotations
@@ -12,11 +14,33 @@ import re
 import time
 from pathlib import Path
 
+from gossipd.model.members.shutdowns import NO_SHUTDOWN, Shutdown, ShutdownState
 from gossipd.model.members.stops import StopKind
 
 # The last one is the script of docs/deploys.md, which stops the daemon a few seconds before it reboots.
 _REBOOT_UNITS = {b"reboot.target", b"kexec.target", b"soft-reboot.target", b"gossipd-reboot.service"}
 SHUTDOWN_AGE_MAX_S = 300.0  # An earlier stop of timers.target had another cause.
+SCHEDULE_PATH = "/run/systemd/shutdown/scheduled"  # It exists from `shutdown +1` until the end, or until `shutdown -c`.
+QUEUED_PATH = "/run/gossipd.shutdown"  # This must match systemd/gossipd-shutdown.service.
+
+
+def pending_shutdown() -> Shutdown:
+    """Return what lies ahead of this machine. The files are in memory, so reading them does not block."""
+    if os.path.exists(QUEUED_PATH):
+        return Shutdown(ShutdownState.QUEUED)
+    try:
+        version = os.stat(SCHEDULE_PATH).st_mtime_ns
+    except OSError:
+        return NO_SHUTDOWN
+    try:
+        schedule = Path(SCHEDULE_PATH).read_bytes()
+    except OSError:
+        schedule = b""
+    # Only some versions of logind mark the mere warning of `shutdown -k`. The others remove the file when it is due.
+    if re.search(rb"(?m)^MODE=dry-", schedule):
+        return NO_SHUTDOWN
+    due = re.search(rb"(?m)^USEC=(\d{1,11})\d{6}$", schedule)
+    return Shutdown(ShutdownState.SCHEDULED, int(due[1]) if due else 0, max(version, 0))
 
 
 def stop_kind() -> StopKind:

@@ -12,6 +12,7 @@ exception a panic threshold. The rules are:
   tags is no sign of a fault in the network.
 * A member that failed while the daemon was down belongs to no group. It stays only if the file already lists it and no
   selected member is alive.
+* A member whose machine is lost still counts for its group, but `without_lost` drops it.
 
 These groups are not the incidents of health/incidents.py, which only shape reports. Their gap is shorter, because
 separate failures that are taken for one keep dead servers in use. Their length has no limit, because a partition that
@@ -47,6 +48,8 @@ class ListedMember(Protocol):
     @property
     def address(self) -> Hashable: ...
     @property
+    def host(self) -> str: ...
+    @property
     def status(self) -> str: ...
     @property
     def since(self) -> float | None: ...
@@ -56,6 +59,8 @@ class ListedMember(Protocol):
     def stop(self) -> str | None: ...
     @property
     def is_secondhand(self) -> bool: ...
+    @property
+    def is_lost(self) -> bool: ...
 
 
 M = TypeVar("M", bound=ListedMember)
@@ -81,6 +86,11 @@ def without_left_or_displaced(members: Iterable[M], everyone: Iterable[ListedMem
         and not member.is_secondhand
         and not (member.status == "failed" and member.address in live_addresses)
     ]
+
+
+def without_lost(members: Iterable[M]) -> list[M]:
+    """Return `members` without those whose machine is lost, because a stranger may have its address by now."""
+    return [member for member in members if not member.is_lost]
 
 
 def serving_members(
@@ -115,7 +125,8 @@ def serving_members(
         # becoming empty.
         listed_with_unknown_time = Failure(failed_at=None, out_since=None)
         staying.update(name for name, failure in candidate_failures.items() if failure == listed_with_unknown_time)
-    for group in _group_by_time(candidate_failures):
+    times = {name: one.failed_at for name, one in candidate_failures.items() if one.failed_at is not None}
+    for group in group_by_time(times):
         failure_times = [failed_at for failed_at, _ in group]
         has_grown = any(failures[name] != before.get(name) for _, name in group)
         for failed_at, name in group:
@@ -157,12 +168,9 @@ def _current_failure(member: ListedMember, recorded: Failure | None, now: float,
     return Failure(member.since, out_since)
 
 
-def _group_by_time(failures: Mapping[str, Failure]) -> list[list[tuple[float, str]]]:
-    """Return the groups of members that failed together, each as (time, name) pairs in chronological order.
-
-    Members whose failure time is unknown are in no group.
-    """
-    timeline = sorted((failure.failed_at, name) for name, failure in failures.items() if failure.failed_at is not None)
+def group_by_time(failure_times: Mapping[str, float]) -> list[list[tuple[float, str]]]:
+    """Return the groups of members that failed together, each as (time, name) pairs in chronological order."""
+    timeline = sorted((failed_at, name) for name, failed_at in failure_times.items())
     groups: list[list[tuple[float, str]]] = []
     for failed_at, name in timeline:
         if not groups or failed_at - groups[-1][-1][0] > TOGETHER_S:

@@ -40,6 +40,9 @@ FLAGS: dict[str, AgentFlag] = {
         "keyring_file",
         "JSON file with encryption keys, updated by the agent.",
     ),
+    "trusted": AgentFlag(
+        LIST, "-trusted=NETWORK", "trusted", "Public network that may join without a key; repeatable."
+    ),
     "event-handler": AgentFlag(
         LIST, "-event-handler=[EVENT=]SCRIPT", "event_handlers", "Script to run on events; repeatable."
     ),

@@ -14,7 +14,7 @@ from tests.sim.checkers import status_at
 from tests.sim.faults import check
 from tests.sim.histories.model import SERVICES, Machine, Message, Model
 from tests.sim.histories.process import Process
-from tests.sim.world import RUNNING, World
+from tests.sim.world import RUNNING, SILENT, World
 from tests.support.serf import replay
 
 SAVE_S = 0.5
@@ -24,6 +24,7 @@ FILE_S = 5.0
 DNS_S = 15.0
 DETECTION_S = 75.0  # A member that is cut off marks all others as failed within this time.
 CALM_S = 120.0
+SILENT_S = 300.0  # A machine that has been silent for this long gets no traffic.
 GOSSIP_TO_FAILED_S = 60.0
 RECENT_S = 900.0  # `status` reports repeated outages and stalls for this long.
 LISTED_S = 24 * 3600.0
@@ -55,6 +56,7 @@ class Promises:
         self._links: dict[tuple[Machine, Machine], float] = {}  # Since when two machines have listed each other.
         self._audiences: list[tuple[float, Machine, bool, set[Machine]]] = []
         self._lossy_at = -inf
+        self._parted_at: dict[tuple[Machine, float], float] = {}  # By observer, and by the time of the database's stop.
         self.counts = Counter()
 
     def _expect(self, promise: str, holds: object, otherwise: str) -> None:
@@ -357,6 +359,11 @@ class Promises:
         if db.name in {*model.displaced, *model.forgotten_at} or model.unmet.get(db.name):
             return
         for observer in sorted(db.witnesses.intersection(model.running()), key=lambda one: one.name):
+            if not model.has_path(observer, db) or self._world.hosts[db.name].state is SILENT:
+                self._parted_at.setdefault((observer, db.ended_at), now)
+            if now >= self._parted_at.get((observer, db.ended_at), inf) + SILENT_S:
+                self._excuse("3 last resort", "its machine may have seemed silent for five minutes")
+                continue
             process = self._processes[observer.name]
             is_used = db.ip in process.in_dns("db"), db.ip in process.in_file("db")
             text = f"{now - db.ended_at:.1f} s after the stop, {observer.name} has c in DNS and its file: {is_used}"
@@ -375,11 +382,22 @@ class Promises:
         )
         unwanted += [one for one in failed if one.service not in majority]
         unwanted += [one for one in model.departed() if one.name not in observer.seen_alive]
+        unwanted += self._lost_machines()
         for machine in unwanted:
             # A reused address may be listed for its other owner.
             if all(model.machines[name].ip != machine.ip for name in model.displaced):
                 listed = process.in_file(machine.service) | process.in_dns(machine.service)
                 self._expect("3 removed", machine.ip not in listed, f"{observer.name} still uses {machine.name}")
+
+    def _lost_machines(self) -> list[Machine]:
+        """Return the machines that have been silent for long, unless the others may think that they are cut off."""
+        model = self._model
+        silent = [one for one in model.departed() if self._world.hosts[one.name].state is SILENT]
+        calm_since = max([*model.faults, *(one.started_at for one in model.running())])
+        if self._world.now < calm_since + SILENT_S + CALM_S or len(model.departed()) > len(model.running()):
+            return []
+        self.counts["3 lost machines"] += len(silent)
+        return silent
 
     # 4. Status
 

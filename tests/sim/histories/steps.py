@@ -85,6 +85,8 @@ def draw_history(seed: int) -> list[str]:
     steps += [f"start {name}" for name in down if rng.random() < 0.5]
     if seed % 5 == 0:
         steps += ["calm", rng.choice(("week", "week restarting"))]
+    elif seed % 10 == 1:
+        steps += ["calm", "wait 300"]  # Silent machines are lost meanwhile.
     steps = [step.replace("stop", rng.choice(STOPS)) for step in steps if step != "wait 0"]
     steps = [*_with_returns(steps, seed)]
     modes = ["delay_tags"] if rng.random() < 0.5 else []

@@ -62,7 +62,7 @@ class Answered(Calls):
         (call("check", ("a", "b")), "check", {"Names": ["a", "b"]}),
         (call("discovered"), "discovered", {"Ask": False}),
         (call("discovered", ask=True), "discovered", {"Ask": True}),
-        (call("send_event", "e"), "event", {"Name": "e", "Payload": None, "Coalesce": True}),
+        (call("send_event", "e"), "event", {"Name": "e", "Payload": None, "Coalesce": False}),
         (call("respond", Event({"ID": 1, "Query": 9})), "respond", {"ID": 1, "Payload": None}),
         (call("answer_query", 9, b"x"), "respond", {"ID": 0, "Payload": b"x", "Query": 9}),
         (call("invite"), "invite", {"Uses": 1, "Ttl": 600, "Address": ""}),

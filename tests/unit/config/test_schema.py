@@ -77,3 +77,10 @@ def test_a_change_counts_if_either_side_sets_it_but_not_if_it_only_follows_from_
 def test_the_swim_layer_gets_the_keyring():
     keys = (bytes(16), bytes(32))
     assert Config().swim_config("a", bytes(4), 1, 2, keys).keys == keys
+
+
+def test_the_mdns_name_reaches_the_core_but_is_not_the_cluster_name_that_signatures_contain():
+    config = config_of(discovery={"cluster": "prod"})
+    swim = config.swim_config("n", bytes(4), 1, 1, ())
+    assert (swim.mdns_name, swim.cluster) == ("prod", "")
+    assert config.core_values()["swim.mdns_name"] == "prod"

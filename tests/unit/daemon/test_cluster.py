@@ -35,6 +35,8 @@ from tests.support.virtual import in_virtual_time
 class Daemon:
     """A node with all parts of a daemon except sockets and RPC."""
 
+    subnet = "127.0.0"
+
     def __init__(
         self,
         network: MemoryNetwork,
@@ -46,7 +48,7 @@ class Daemon:
         seed: float | None = None,
         **changes: Any,
     ) -> None:
-        self.address: Address = (f"127.0.0.{number}", 7946)
+        self.address: Address = (f"{self.subnet}.{number}", 7946)
         self.network, self.seeds = network, seeds
         config = NodeConfig(a_swim_config(name or f"n{number}", self.address, **changes), serf or SerfConfig())
         seed = seed or number

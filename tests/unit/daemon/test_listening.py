@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+from types import SimpleNamespace
 
 import pytest
 
@@ -27,6 +28,9 @@ class Socket:
         if address == self.address:
             raise GossipdError("in use")
         self.address = address
+
+    def change_permissions(self, permissions) -> None:
+        self.permissions = permissions
 
     def close(self, keep_file: bool = False) -> None:
         self.is_open, self.has_file = False, keep_file
@@ -126,3 +130,22 @@ def test_the_advice_for_a_name_server_that_cannot_bind_fits_the_error(host, monk
     monkeypatch.setattr(listening, "bind_gossip", bind_gossip)
     with pytest.raises(GossipdError, match=f"^dns.bind: {ending}"):
         listen_with_dns(host, "127.0.0.1")
+
+
+@pytest.mark.parametrize("secret", ["api.token", "rpc.auth_key"])
+def test_a_secret_cannot_be_removed_if_the_name_of_its_socket_led_to_another_address(host, secret):
+    sockets = listening.ListeningSockets(Config(network=NetworkSection(bind="127.0.0.1:7946")), host, True)
+
+    def bind(ip: str) -> None:
+        if secret == "api.token":
+            sockets.api = SimpleNamespace(address=(ip, 8500))
+        else:
+            sockets.rpc = [SimpleNamespace(path="", sock=SimpleNamespace(getsockname=lambda: (ip, 7373)))]
+
+    bind("127.0.1.1")
+    sockets.require_secrets(Config())
+    bind("10.0.0.1")
+    section, key = secret.split(".")
+    sockets.require_secrets(load([], ConfigSource({section: {key: "x"}})))
+    with pytest.raises(GossipdError, match=f"{secret} is needed"):
+        sockets.require_secrets(Config())

@@ -13,11 +13,11 @@ TOO_FEW = "half of the members are back"
 class Cluster:
     """Replaces the engine and its node. The attributes count the other members."""
 
-    has_damaged_snapshot = False
+    has_damaged_snapshot = has_lost_all_others = False
     has_found_half = Node.has_found_half
 
     def __init__(self, in_snapshot=0, failed=0, may_have_cluster=True):
-        self.node = self
+        self.node = self.host = self
         self.now = 100.0
         self.alive = 0
         self.in_snapshot = in_snapshot

@@ -180,7 +180,7 @@ def test_a_reload_reads_the_files_again_and_changes_only_what_serf_changes(conso
         for section, settings in SETTINGS.items()
         for key in settings
         if (section, key) not in frontend.restart_only
-    ] == ["node.tags", "log.level", "leave.on_interrupt", "leave.on_terminate"]
+    ] == ["node.tags", "network.trusted", "log.level", "leave.on_interrupt", "leave.on_terminate"]
 
 
 def test_the_agent_needs_no_service_state_or_key_and_may_join_itself(console, monkeypatch, tmp_path):

@@ -179,7 +179,7 @@ class Tester:
             trial.failure = ExchangeFailure.remote_error(message.error)
         elif not isinstance(message, Ack):
             trial.failure = failure or ExchangeFailure(FailureKind.BAD_REPLY, reason="unexpected reply")
-        elif refusal := self._config.refusal(message.cluster):
+        elif refusal := self._memberlist.admission.refusal(message.cluster, message.mdns_names):
             trial.failure = ExchangeFailure.bad_reply(WireError(OTHER_CLUSTER, refusal))
         elif not message.check:
             path.report = None  # The member may have been replaced by a Serf agent.

@@ -10,6 +10,7 @@ from gossipd.core.serf.coalesce import MemberCoalescer
 from gossipd.core.serf.coordinates import Coordinates
 from gossipd.core.serf.local_node import LocalNode, SaveTags
 from gossipd.core.serf.members.address_change import AddressChange, OldNames
+from gossipd.core.serf.members.lost_machines import LostMachines
 from gossipd.core.serf.members.missed_departures import MissedDepartures
 from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Change, OnChange, Roster
@@ -43,6 +44,7 @@ class Members(Component):
         self.old_names = OldNames(shared, self.roster)
         self.rejoiner = Rejoiner(shared, self.roster, self.local_node)
         self.missed_departures = MissedDepartures(shared, self.roster)
+        self._lost_machines = LostMachines(shared, self.roster)
         self.update_rate = UpdateRate()
         self.coalescer = MemberCoalescer(
             config.member_period_s, config.member_quiescent_s, self._local_name, shared.timers, shared.snapshot
@@ -96,6 +98,7 @@ class Members(Component):
             self.update_rate.record(now)
         self.rejoiner.on_member_change(change, now)
         self._record_in_snapshot(change)
+        self._lost_machines.on_member_change(change, now)
         if self.roster.leaving and not self.roster.anyone_else_alive():
             self.local_node.skip_leave_broadcast(now)
         if not change.member.is_secondhand:
@@ -109,7 +112,9 @@ class Members(Component):
         if change.kind == MEMBER_REAP and change.status is Status.LEFT:
             expected_back = False  # Otherwise each start would begin another search.
         is_dated = any(member.name in view for view in (departures.failed, departures.left, departures.missing))
-        time = DepartureTime(member.since, member.incarnation, member.is_secondhand) if is_dated else None
+        time = (
+            DepartureTime(member.since, member.incarnation, member.is_secondhand, member.is_lost) if is_dated else None
+        )
         if change.kind == MEMBER_UPDATE and member.status is Status.ALIVE and member.name != self._local_name:
             self._snapshot.record_peer_update(member.name, member.address, member.meta)
         else:

@@ -169,7 +169,8 @@ class Responder(Component):
             self.answers.open(query, received.reply_to, received.deadline, self._spread_s(query, now), out)
         if query.name.startswith(INTERNAL_PREFIX):
             # A ping that asks for something gets a response instead (see forget.py, rolling.py and silencer.py).
-            if not (is_ping(query) and (query.payload or query.rolling or query.forget or query.silence)):
+            asks = query.payload or query.rolling or query.results or query.forget or query.silence
+            if not (is_ping(query) and asks):
                 self._ack(received, now, out, no_answer=False)
             self._on_internal_query(received, now, out)
             return

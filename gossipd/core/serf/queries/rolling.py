@@ -4,11 +4,14 @@ A rolling run sends one query in batches, with pauses in which nothing shows tha
 remembers it. The node of a new run asks all members with a ping that has the query's name in an extra key. A member
 with such runs responds with them, and all others, including Serf's agents, only acknowledge the ping. No other node
 stores anything, so a run is never reported after its client or its machine is gone.
+
+Between its batches, a run pings its members with the flag `results`. A member responds to such a ping with the state
+of its machine's shutdown, as it is at that moment. Serf's agents and gossipd 0.4 only acknowledge it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 
 from gossipd.base.text import to_bytes
@@ -19,6 +22,7 @@ from gossipd.core.serf.queries.answers import ReceivedQuery
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.wire.codec import pack, take_truncated_text, take_uint, unpack_map
 from gossipd.errors import CommandError, WireError
+from gossipd.model.members.shutdowns import NO_SHUTDOWN, Shutdown
 
 SEARCH_TIMEOUT_S = 1.0
 """How long a node waits for members that do not answer. The search only leads to a warning, so it must be quick."""
@@ -37,11 +41,12 @@ class _OwnRun:
 
 
 class RollingRuns:
-    """Runs the commands `AnnounceRollingRun` and `EndRollingRun`, and responds to the searches of all nodes."""
+    """Runs the commands `AnnounceRollingRun` and `EndRollingRun`, and responds to the pings of all nodes' runs."""
 
     def __init__(self, queries: Queries) -> None:
         self._queries = queries
         self._own: dict[Hashable, _OwnRun] = {}  # By client, oldest first.
+        self.pending_shutdown: Callable[[], Shutdown] = lambda: NO_SHUTDOWN
 
     def announce(self, command: AnnounceRollingRun, id: int, now: float, out: list[Effect]) -> None:
         """Record a client's run, and reply with the other runs of its query. Raise CommandError for an invalid name."""
@@ -71,6 +76,10 @@ class RollingRuns:
         run = next((run for run in self._own.values() if run.name == received.query.rolling), None)
         payload = b"" if run is None else pack({"AgeMs": int((now - run.announced_at) * 1000), "Label": run.label})
         self._queries.responder.respond_internal(received, payload, now, out)
+
+    def report_shutdown(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
+        """Respond to a ping that asks whether a shutdown lies ahead of this machine."""
+        self._queries.responder.respond_internal(received, self.pending_shutdown().encode(), now, out)
 
 
 def _decode_run(node: str, payload: bytes) -> RollingRun | None:

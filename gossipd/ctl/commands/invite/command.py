@@ -8,9 +8,10 @@ from time import time
 from gossipd.base.text import format_duration, pluralize, printable, rfc3339
 from gossipd.client.blocking import NewInvitation
 from gossipd.ctl.cli.arguments import Arguments, UsageError, parse_integer
-from gossipd.ctl.commands.invite.autostart import connect_or_start_service
+from gossipd.ctl.commands.invite.autostart import Service
 from gossipd.ctl.connection import connect
 from gossipd.ctl.text.output import CommandFailed, Exit, show, warn
+from gossipd.ctl.text.secrets import require_private_output
 from gossipd.ctl.text.tables import table
 
 USES_MAX = 1000  # the daemon's limit for --uses
@@ -33,8 +34,11 @@ def run(arguments: Arguments) -> int:
         raise UsageError("invite takes no argument, or list, revoke NUMBER or revoke all")
     uses = arguments.integer("uses", default=1, minimum=1, maximum=USES_MAX)
     ttl_s = int(arguments.seconds("ttl", TTL_DEFAULT_S, minimum=1, maximum=TTL_MAX_S))
-    with connect_or_start_service(arguments) as client:
+    require_private_output()
+    service = Service(arguments)
+    with service.connect() as client:
         invitation = client.invite(uses=uses, ttl_s=ttl_s, address=arguments.text("address"))
+    service.enable()  # The invitation works even if this fails.
     return _show_invitation(arguments, invitation, ttl_s)
 
 

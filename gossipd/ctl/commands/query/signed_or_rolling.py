@@ -88,7 +88,12 @@ class SignedOrRollingQuery(PlainQuery):
             warn(failure.text, failure.command)
         else:
             super()._explain_stop(targets, summary)
+        if not (options.plan or summary.missed):
+            return
+        # The command that completes the run has no filters, so it must not name a dead member that lacks the tag.
+        names = targets.member_names.difference(targets.selected_by_accident() if options.is_exec else ())
+        run = StoppedRun(options.arguments, options, summary)
         if options.plan:
-            # The command that resumes the run has no filters, so it must not name a dead member that lacks the tag.
-            names = targets.member_names.difference(targets.selected_by_accident() if options.is_exec else ())
-            StoppedRun(options.arguments, options, summary).report(self._typed_payload, names, targets.nodes or ())
+            run.report(self._typed_payload, names, targets.nodes or ())
+        else:
+            run.report_skipped(self._typed_payload, names)

@@ -114,10 +114,10 @@ class Safeguard:
         return members_in_text(self._before, usable, service) - members_in_text(text, usable, service)
 
     def _could_serve(self, member: Member) -> bool:
-        """Return True unless the member has left or is drained, or, without a record, has failed."""
+        """Return True unless the member has left, is lost or is drained, or, without a record, has failed."""
         instance = services_in(member.tags).get(self._arguments.service())
         status = service_status(member) if self._arguments.service() else member.status
-        is_gone = status == "left" or (status == "failed" and not self._recorded)
+        is_gone = status == "left" or member.is_lost or (status == "failed" and not self._recorded)
         return not is_gone and not (instance and instance.state is ServiceState.DRAINED)
 
 

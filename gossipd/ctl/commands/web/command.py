@@ -22,6 +22,7 @@ from gossipd.ctl.commands.web.server import HOST, Server
 from gossipd.ctl.commands.web.sources import read_changes, read_daemon
 from gossipd.ctl.since import future_warning, with_date
 from gossipd.ctl.text.output import CommandFailed, Exit, warn
+from gossipd.ctl.text.secrets import require_private_output
 
 # Silence does not mean that the page is closed: the tunnel may not be up yet, and browsers freeze hidden tabs. The
 # limit therefore only ends a server that has been forgotten.
@@ -55,6 +56,7 @@ def run(arguments: Arguments) -> int:
                 raise CommandFailed(Exit.ERROR, f"cannot write {path}: {error.strerror}") from None
         return Exit.OK
 
+    require_private_output()  # The URL contains the page's key.
     with Server(Feed(arguments, history)) as server:
         received = _serve(server)
     reason = STOP_REASONS[received] if received else f"no browser has asked for the page for {IDLE_HOURS_MAX} hours"

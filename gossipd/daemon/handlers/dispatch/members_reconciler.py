@@ -55,7 +55,7 @@ from gossipd.daemon.tasks import open_tasks
 from gossipd.model.health.advice import advise, command
 from gossipd.model.health.troubles import TroubleCause
 from gossipd.model.rendering.left_out import LeftOut, read_left_out
-from gossipd.model.rendering.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members
+from gossipd.model.rendering.panic_threshold import KEEPS_FAILED_MEMBERS, Failure, serving_members, without_lost
 
 POLL_INTERVAL_S = 0.5  # A deferred run checks this often whether the member list is ready.
 SETTLE_S = 2.0  # A deferred run waits this much longer, because more members are usually found right afterwards.
@@ -186,7 +186,7 @@ class Reconciler:
         if not self._handler.once:
             members = list(self._readiness.with_doubtful(members))
         serving, self._failures = serving_members(members, members, self._failures, self._engine.clock())
-        allowed = await map_in_slices(self._allowed_copies, serving)
+        allowed = await map_in_slices(self._allowed_copies, without_lost(serving))
         return MemberEvent(MEMBERS, list(chain.from_iterable(allowed)))
 
     def _allowed_copies(self, members: list[Member]) -> list[Member]:

@@ -1,7 +1,7 @@
 """What the snapshot keeps of the runs for user events, and the limits on runs and marks."""
 
 from gossipd.core.events import UserEvent
-from gossipd.core.serf.handler_runs import MARKS_MAX
+from gossipd.core.serf.handler_runs import MARKS_MAX, saved_bytes_max
 from gossipd.core.serf.messages import UserEventMessage, encode_user_event
 from gossipd.core.serf.snapshot_format import RUNS_BYTES_MAX
 from tests.support.serf import SerfBench, replay
@@ -17,6 +17,12 @@ def test_the_oldest_runs_are_saved_and_only_waiting_ones_have_their_payload():
     saved = [(run.event, has_started) for run, has_started in replay(text).events.runs.items()]
     assert saved[:2] == [(UserEvent("a\nb", None, 0, False), True), (runs[1].event, False)]
     assert abs(len(text) - RUNS_BYTES_MAX) < 1200 and serf.snapshot.events.has_payloads()
+
+
+def test_a_run_takes_no_more_of_the_snapshot_than_is_assumed():
+    serf, event = SerfBench().serf, UserEvent("\N{GRINNING FACE}" * 100, bytes(9000), 1 << 60, True)
+    serf.handler_runs.add(event, HANDLER)
+    assert 0 <= saved_bytes_max(event) - max(map(len, serf.snapshot.serializer()().splitlines())) < 100
 
 
 def test_an_event_that_is_held_for_coalescing_is_not_saved_as_delivered():

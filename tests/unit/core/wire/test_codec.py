@@ -410,3 +410,14 @@ def test_a_struct_may_have_1024_fields():
     fields = {b"%d" % number: None for number in range(1024)}
     assert decode(b"\0" + codec.pack(fields)) == Ping(0, "")
     assert refusal(b"\0" + codec.pack(fields | {b"x": None})) == TOO_LARGE
+
+
+def test_mdns_names_are_limited_and_those_that_could_forge_snapshot_lines_are_ignored():
+    def read(value: object) -> tuple[str, ...]:
+        return decode(b"\x0b" + codec.pack({"SeqNo": 0, "Mdns": value})).mdns_names
+
+    names = tuple(f"site{number}" for number in range(codec.MDNS_NAMES_MAX + 1))
+    assert read(names) == names[:-1]
+    assert read(["a\nleave", "a b", "", 5, b"\xff", "c" * 65, "c" * 64, "é"]) == ("c" * 64, "é")
+    assert read("prod") == ()
+    assert b"Mdns" not in encode(Nack(1))

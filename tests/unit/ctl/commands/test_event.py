@@ -14,11 +14,11 @@ from tests.unit.ctl.stdin import stdin
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
-        (("deploy",), SendEvent("deploy", None, True)),
-        (("deploy", "v1 é\udcff"), SendEvent("deploy", b"v1 \xc3\xa9\xff", True)),
+        (("deploy",), SendEvent("deploy", None, False)),
+        (("deploy", "v1 é\udcff"), SendEvent("deploy", b"v1 \xc3\xa9\xff", False)),
         (("deploy", "", "--no-coalesce"), SendEvent("deploy", b"", False)),
         (("--coalesce", "deploy", "--", "-x"), SendEvent("deploy", b"-x", True)),
-        (("deploy", "-"), SendEvent("deploy", b"\x00\xff\n", True)),
+        (("deploy", "-"), SendEvent("deploy", b"\x00\xff\n", False)),
     ],
 )
 def test_an_event_is_sent_as_given(ctl, daemon, monkeypatch, words, expected):

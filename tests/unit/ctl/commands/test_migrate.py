@@ -95,6 +95,7 @@ def plain(config: Config) -> dict[str, object]:
         {"keyring_file": "/etc/keyring"},
         {"retry_join": ["::1"]},
         {"interface": "eth1"},
+        {"trusted": ["203.0.113.0/24"]},
         {"tags_file": "/var/lib/gossipd/tags.json"},
         {"tags": {"": "x"}},
     ],
@@ -116,6 +117,7 @@ def test_every_serf_key_that_has_an_effect_is_covered():
         "mdns.disable_ipv6",
         "interface",
         "tags_file",
+        "trusted",
     }
     assert set(SETTING_BY_SERF_KEY) - tried == set()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from contextlib import asynccontextmanager
 from typing import Any, NamedTuple
 from unittest.mock import patch
@@ -14,9 +15,11 @@ from gossipd.core.serf.blobs.blobs import FetchFailure
 from gossipd.core.serf.blobs.references import reference_to
 from gossipd.core.services.labels import ServiceLabels, encode_labels, tag_for
 from gossipd.daemon.api.server import run_api
+from gossipd.daemon.api_access import ApiAccess
 from gossipd.daemon.dns.current_zones import CurrentZones
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.lifecycle import Lifecycle
+from gossipd.daemon.rpc_permissions import Permissions
 from tests.support.members import build_member
 from tests.support.memory import MemoryNetwork
 from tests.support.name_server import provider
@@ -121,7 +124,7 @@ class Bench(Cluster):
 
 
 @asynccontextmanager
-async def running(*members, served=(), not_ready="", snapshot="", **settings):
+async def running(*members, served=(), not_ready="", snapshot="", listener=None, **settings):
     with (
         trio.fail_after(5000),
         patch("gossipd.daemon.api.labels.in_thread", call_without_thread),
@@ -130,8 +133,17 @@ async def running(*members, served=(), not_ready="", snapshot="", **settings):
     ):
         async with trio.open_nursery() as nursery:
             bench = Bench(nursery, members, served, not_ready)
-            arguments = bench.engine, bench.catalog, bench.zones, ApiSection(**settings), bench.port, str(snapshot)
-            bench.server = await nursery.start(run_api, *arguments)
+            section = ApiSection(**settings)
+            bench.access = ApiAccess(section.token, Permissions(os.getuid()))
+            arguments = (
+                bench.engine,
+                bench.catalog,
+                bench.zones,
+                section.datacenter,
+                bench.access,
+                listener or bench.port,
+            )
+            bench.server = await nursery.start(run_api, *arguments, str(snapshot))
             yield bench
             assert "internal error" not in bench.engine.counters
             nursery.cancel_scope.cancel()

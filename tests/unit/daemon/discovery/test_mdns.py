@@ -187,6 +187,7 @@ def test_the_delay_before_joining_a_discovered_node_grows_with_the_cluster(monke
         rejoiner=SimpleNamespace(offer=lambda source, addresses, delay_s: delays.append(delay_s)),
     )
     engine = SimpleNamespace(node=node, port=node, count=[].append, run_in_core=lambda step: step())
+    engine.trusted = SimpleNamespace(offer=lambda source, addresses: None)
     monkeypatch.setattr(discovery, "Random", lambda: SimpleNamespace(random=lambda: draw))
     driver = discovery.MdnsDriver(engine, SimpleNamespace(config=Config(discovery=LO)), tasks=None)
     driver.offer_addresses([("127.0.0.2", 7946)])

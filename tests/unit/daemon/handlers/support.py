@@ -137,6 +137,7 @@ async def running(
     launcher: Launcher | None = None,
     readiness: Any = None,
     save: Any = saved,
+    snapshot_path: str = "",
 ) -> AsyncIterator[Dispatcher]:
     """Run a dispatcher with these handlers, and close it when the block ends. Strings are in Serf's notation."""
     handlers = [
@@ -149,7 +150,7 @@ async def running(
             launcher or LocalLauncher(),
             readiness or FakeReadiness(),
             save,
-            AlertSources(list, ""),
+            AlertSources(list, snapshot_path),
         )
         dispatcher.start(handlers)
         yield dispatcher

@@ -115,15 +115,14 @@ async def test_one_error_among_40_changes_is_reported_and_nothing_changes(tmp_pa
 async def test_settings_that_need_a_restart_are_listed_until_they_are_reverted(tmp_path):
     async with running(tmp_path) as daemon, daemon.client() as client:
         found = await daemon.reload('network.cluster = "shop"\nlog.level = "debug"\nrpc.auth_key = "deep"\n')
-        assert (found.applied, found.needs_restart) == (["log.level"], ["network.cluster", "rpc.auth_key"])
-        waiting = {one.name: (one.value, one.source) for one in await client.settings() if one.needs_restart}
-        assert waiting == {
-            "network.cluster": ('"shop"', f"{daemon.file}:6"),
-            "rpc.auth_key": ("(secret)", f"{daemon.file}:8"),
-        }
+        assert (found.applied, found.needs_restart) == (["rpc.auth_key", "log.level"], ["network.cluster"])
+        rows = {one.name: (one.value, one.source, one.needs_restart) for one in await client.settings()}
+        assert [name for name, row in rows.items() if row[2]] == ["network.cluster"]
+        assert rows["network.cluster"] == ('"shop"', f"{daemon.file}:6", True)
+        assert rows["rpc.auth_key"] == ("(secret)", f"{daemon.file}:8", False)
         assert "cluster" not in (await client.stats())["serf"]
         found = await daemon.reload('log.level = "info"\n')
-        assert (found.applied, found.needs_restart) == (["log.level"], [])
+        assert (found.applied, found.needs_restart) == (["rpc.auth_key", "log.level"], [])
 
 
 @in_real_time
@@ -145,6 +144,12 @@ async def test_a_new_handler_runs_on_the_next_event_and_a_removed_one_does_not(t
         await until(out.exists)
         await until(out.read_text)
         assert out.read_text() == "new\n"
+
+
+@in_real_time
+async def test_a_timeout_that_equals_the_default_is_applied_because_it_allows_long_runs(tmp_path):
+    async with running(tmp_path, 'handler = [{ run = "true" }]') as daemon:
+        assert (await daemon.reload('handler = [{ run = "true", timeout = "12h" }]')).applied == ["handler"]
 
 
 @in_real_time

@@ -52,7 +52,7 @@ def a_reloader(read, tasks=None, engine=None, tags=dict, confirm=trio.lowlevel.c
         dispatcher=SimpleNamespace(
             run_members_handlers=list, confirm_handlers=lambda has_checks: confirm(), replace=list
         ),
-        set_permissions=lambda permissions: None,
+        set_permissions=lambda permissions, config: None,
         tasks=tasks,
     )
     return reloader, settings
@@ -288,7 +288,7 @@ async def test_a_reload_disturbs_only_the_subsystems_whose_settings_have_changed
             run_members_handlers=lambda: updates.append("members"), confirm_handlers=confirm_handlers
         ),
         update_checks=lambda: updates.append("checks") or [],
-        set_permissions=lambda permissions: updates.append("permissions"),
+        set_permissions=lambda permissions, config: updates.append("permissions"),
         tasks=None,
     )
     always = ["checks", "members", "confirmed", "recorded"]

@@ -26,7 +26,10 @@ def show_batches(options: QueryOptions, targets: Targets, batches: list[list[str
         waits.append({"batch": hold.batch, "service": hold.service, "members": hold.members, "down": not hold.others})
     if targets.not_alive:
         lines.append(f"not alive: {fold(targets.not_alive)}")
-    record = {"batches": batches, "not_alive": targets.not_alive, "waits": waits}
+    missed = targets.required(is_signed=options.is_signed, is_rolling=options.plan is not None)
+    if missed:
+        lines.append(f"the exit status would be 4 without {fold(missed)}")
+    record = {"batches": batches, "not_alive": targets.not_alive, "missed": missed, "waits": waits}
     if options.arguments.text("output") == JSONL:
         write_pieces([json_line(record)])
     else:

@@ -88,6 +88,7 @@ def _summary_record(summary: QuerySummary) -> dict[str, object]:
         "unsupported": summary.unsupported,
         "unknown": summary.unknown,
         "not_alive": summary.not_alive,
+        "missed": summary.missed,
         "not_asked": summary.not_asked,
         "not_back": [_not_back_record(member) for member in summary.not_back],
         "silent": summary.no_ack,

@@ -110,6 +110,7 @@ def test_the_ack_announces_scripts_only_if_their_result_is_asked_for(results):
         ({"name": "_serf_ping"}, True),
         ({"name": "_serf_ping", "payload": encode_leave(LeaveIntent(1, "cal", prune=True))}, False),
         ({"name": "_serf_ping", "rolling": "deploy"}, False),
+        ({"name": "_serf_ping", "results": True}, False),
         ({"name": "_serf_ping", "forget": pack_names(["cal"], 100)[0]}, False),
         ({"name": "_serf_install-key", "payload": b"x"}, True),
     ],

@@ -6,9 +6,18 @@ import pytest
 
 from gossipd.core.commands import AnnounceRollingRun, EndRollingRun, RollingRun
 from gossipd.core.effects import Reply
-from gossipd.core.serf.messages import ACK_FLAG, PING, QueryMessage, QueryResponse, decode, encode_response
+from gossipd.core.serf.messages import (
+    ACK_FLAG,
+    PING,
+    QueryMessage,
+    QueryResponse,
+    decode,
+    encode_query,
+    encode_response,
+)
 from gossipd.core.wire.codec import pack
 from gossipd.errors import CommandError
+from gossipd.model.members.shutdowns import Shutdown, ShutdownState
 from tests.support.serf import SerfBench
 from tests.unit.core.serf.queries.crowds import crowd
 
@@ -52,3 +61,16 @@ def test_a_search_waits_a_second_for_silent_members_and_lists_the_readable_runs_
     bench.run_until(bench.now + 1.0)
     runs = [RollingRun("n2", "bob", 9.0), RollingRun("n3", "cy", 4.0), RollingRun("n0", "ann", 1.5)]
     assert bench.replies() == [Reply(5, runs)]
+
+
+def test_each_ping_that_asks_for_results_gets_the_present_state_of_the_shutdown_and_a_plain_one_an_ack():
+    bench = crowd(1)
+
+    def ping(ltime: int, results: bool) -> list[tuple[bool, bytes | None]]:
+        query = QueryMessage(ltime, 7, bytes([127, 1, 0, 0]), 7946, "n0", PING, None, 10**9, None, ACK_FLAG, 0, results)
+        bench.receive_message(encode_query(query))
+        return [(sent.is_ack, sent.payload) for _, sent in bench.take_datagrams()]
+
+    assert ping(1, True) == [(False, b"none,0,0")]
+    bench.serf.rolling_runs.pending_shutdown = lambda: Shutdown(ShutdownState.SCHEDULED, 60, 5)
+    assert (ping(2, True), ping(3, False)) == ([(False, b"scheduled,60,5")], [(True, None)])

@@ -1,9 +1,10 @@
-"""`gossipctl invite` and `accept` start the daemon if it is not running."""
+"""`gossipctl invite` and `accept` start the daemon if it is not running, and enable it at boot."""
 
 from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,10 @@ from gossipd.ctl.commands.invite.autostart import _systemctl
 from tests.unit.ctl.conftest import Ctl
 
 LINE = "10.0.0.5/kvejx0hza0cmhdcg6gzrx0teen"
+NOT_ENABLED = (
+    "gossipctl: gossipd is not enabled at boot, so this machine would not rejoin after a reboot; as root, run: "
+    "systemctl enable gossipd\n"
+)
 SYSTEMCTL = """#!/bin/sh
 echo "$@" >> {log}
 echo 'Created symlink'
@@ -57,7 +62,7 @@ def test_a_daemon_started_for_a_failed_accept_is_stopped_again(ctl, stopped, dae
     assert stopped.read_text() == "start --quiet gossipd\nstop --quiet gossipd\n"
 
 
-@pytest.mark.parametrize(("error", "code", "said"), [("", 0, ""), ("mistyped", 1, "gossipctl: mistyped\n")])
+@pytest.mark.parametrize(("error", "code", "said"), [("", 4, NOT_ENABLED), ("mistyped", 1, "gossipctl: mistyped\n")])
 def test_a_service_that_cannot_be_enabled_or_stopped_is_not_said_to_be(ctl, stopped, daemon, error, code, said):
     a_systemctl(stopped, f'[ "$1" = start ] && ln -s {daemon.path} {stopped.parent}/new.sock')
     daemon.backend.invitations.error = error
@@ -135,8 +140,66 @@ def test_a_daemon_that_may_not_be_reached_is_not_started(ctl, stopped, monkeypat
     assert ctl("accept", LINE)[0] == 6 and not stopped.exists()
 
 
-@pytest.mark.parametrize(("error", "code"), [("", 0), ("the invitation is mistyped", 1)])
-def test_a_daemon_that_was_running_is_neither_enabled_nor_stopped(ctl, daemon, machine, error, code):
-    machine.install("systemctl")
-    daemon.backend.invitations.error = error
-    assert (ctl("accept", LINE)[0], machine.calls("systemctl")) == (code, [])
+@pytest.fixture
+def service(ctl, daemon, machine, monkeypatch):
+    """Return a function that makes the running daemon gossipd.service. Its result lists the changes to the unit."""
+    monkeypatch.delenv("GOSSIPCTL_RPC")
+    monkeypatch.setattr("gossipd.client.blocking.default_socket", lambda: daemon.path)
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+
+    def install(state: str, pid: int = 7, socket: str | None = daemon.path) -> Callable[[], list[str]]:
+        monkeypatch.setattr("gossipd.ctl.commands.invite.autostart.listening_socket_of", {"7": socket}.get)
+        shown = f"echo MainPID={pid}; echo UnitFileState={state}"
+        machine.install("systemctl", then=f'if [ "$1" = show ]; then {shown}; else [ {state} != masked ]; fi')
+        return lambda: [call[0] for call in machine.calls("systemctl") if call[0] != "show"]
+
+    return install
+
+
+@pytest.mark.parametrize("words", [("invite",), ("accept", LINE)])
+@pytest.mark.parametrize("state", ["disabled", "enabled-runtime"])
+def test_a_service_that_was_started_by_hand_is_enabled(ctl, service, words, state):
+    changes = service(state)
+    assert (ctl(*words)[::2], changes()) == ((0, "gossipctl: enabled gossipd at boot\n"), ["enable"])
+
+
+def test_the_service_is_enabled_even_if_its_socket_is_named(ctl, service, daemon):
+    changes = service("disabled")
+    assert (ctl("accept", LINE, "--rpc-socket", daemon.path)[0], changes()) == (0, ["enable"])
+
+
+@pytest.mark.parametrize("state", ["enabled", "static", ""])
+def test_a_service_that_needs_no_enabling_or_does_not_exist_is_left_alone(ctl, service, state):
+    changes = service(state)
+    assert (ctl("accept", LINE)[::2], changes()) == ((0, ""), [])
+
+
+def test_without_systemd_nothing_is_said_about_the_boot(ctl, machine):
+    assert ctl("accept", LINE)[::2] == (0, "")
+
+
+def test_a_daemon_that_was_running_is_neither_enabled_nor_stopped_after_a_failure(ctl, service, daemon):
+    changes = service("disabled")
+    daemon.backend.invitations.error = "the invitation is mistyped"
+    assert (ctl("accept", LINE)[0], changes()) == (1, [])
+
+
+@pytest.mark.parametrize(("words", "code"), [(("invite",), 0), (("accept", LINE), 4)])
+def test_a_user_who_cannot_enable_the_service_gets_the_command(ctl, service, daemon, monkeypatch, words, code):
+    changes = service("disabled", socket=None)
+    monkeypatch.setattr("gossipd.ctl.commands.invite.autostart.SYSTEM_SOCKET", daemon.path)
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    assert (ctl(*words)[::2], changes()) == ((code, NOT_ENABLED), [])
+
+
+def test_the_command_for_a_masked_service_unmasks_it(ctl, service):
+    service("masked")
+    assert ctl("accept", LINE)[::2] == (4, NOT_ENABLED.replace("run: ", "run: systemctl unmask gossipd && "))
+
+
+@pytest.mark.parametrize("unit", [{"pid": 0}, {"socket": "/run/other.sock"}])
+def test_the_service_is_not_enabled_for_another_daemon(ctl, service, daemon, unit):
+    changes = service("disabled", **unit)
+    note = "gossipctl: note: this daemon does not run as gossipd.service, so it was not enabled at boot\n"
+    assert ctl("accept", LINE)[::2] == (0, note)
+    assert (ctl("accept", LINE, "--rpc-socket", daemon.path)[::2], changes()) == ((0, ""), [])

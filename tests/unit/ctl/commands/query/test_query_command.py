@@ -206,6 +206,7 @@ def test_a_query_as_json(ctl, daemon):
         "not_back": [],
         "unsupported": [],
         "not_alive": [],
+        "missed": [],
     }
     found = json.loads(ctl("query", "load", "-o", "json")[1])
     assert found["duration_ms"] >= found["answers"][-1]["after_ms"] >= 0

@@ -140,7 +140,7 @@ def test_a_failed_member_counts_if_it_is_named_or_part_of_a_rolling_run(ctl, clu
 def test_a_name_that_looks_like_a_range_stands_for_its_member_even_right_after_a_restart(ctl, daemon):
     daemon.backend.not_found = [a_member("db[1-2]", 14, "failed")]
     out = ctl("query", "--dry-run", "--json", "--node=db[1-2]", "--node=alpha", "x")[1]
-    assert json.loads(out) == {"batches": [["alpha"]], "not_alive": ["db[1-2]"], "waits": []}
+    assert json.loads(out) == {"batches": [["alpha"]], "not_alive": ["db[1-2]"], "missed": ["db[1-2]"], "waits": []}
 
 
 @pytest.mark.parametrize(

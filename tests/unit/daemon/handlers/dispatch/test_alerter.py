@@ -41,9 +41,10 @@ def without_threads(monkeypatch):
 
 
 class Machine(Daemon):
-    def __init__(self, network, number, path):
+    def __init__(self, network, number, path, alerts=MAIL):
         super().__init__(network, number, ("127.0.0.1",), SerfConfig(managed_tags={"once:mail": "yes"}))
         self.launcher = FakeLauncher()
+        self._alerts = alerts
         services = ServiceTroubles(self.engine, CurrentCatalog(self.engine), ViewReadiness(self.engine, bool), dict)
         self.sources = alerter.AlertSources(lambda: self.backend.health.troubles() + services.troubles(), path)
         self.engine.node.share_troubles(lambda: self.engine.faults.troubles(shared_only=True))
@@ -54,7 +55,7 @@ class Machine(Daemon):
             self.dispatcher = await nursery.start(
                 run_handlers, self.engine, self.launcher, readiness, trio.lowlevel.checkpoint, self.sources
             )
-            self.dispatcher.start([MAIL, table("everything")])
+            self.dispatcher.start([self._alerts, table("everything")])
             await super().run()
             nursery.cancel_scope.cancel()
 
@@ -63,9 +64,9 @@ class Machine(Daemon):
 
 
 @asynccontextmanager
-async def machines(count, path=""):
+async def machines(count, path="", alerts=MAIL):
     network = MemoryNetwork(refuses=False)
-    cluster = [Machine(network, number, path) for number in range(1, count + 1)]
+    cluster = [Machine(network, number, path, alerts) for number in range(1, count + 1)]
     async with trio.open_nursery() as nursery:
         for machine in cluster:
             nursery.start_soon(machine.run)
@@ -159,6 +160,21 @@ async def test_a_handler_without_once_keeps_its_unsent_alerts_and_its_file_when_
     assert [path.name for path in tmp_path.glob("snapshot.alerts-*") if "mail" not in path.name] == [
         f"snapshot.alerts-{key}"
     ]
+
+
+@pytest.mark.parametrize("once", ["", "mail"])
+@in_virtual_time
+async def test_unsent_alerts_survive_an_edit_that_is_followed_by_a_restart(tmp_path, once):
+    path, broken = str(tmp_path / "snapshot"), table("broken", ("trouble", ""), once=once)
+    async with machines(1, path, broken) as (machine,):
+        machine.launcher.scripts["broken"] = Script(status=1)
+        machine.engine.faults.report("disk", FULL)
+        assert set(await sent([machine])) == {"n1 begun n1"}
+    for is_sent in True, False:
+        async with machines(1, path, replace(broken, script="repaired")) as (machine,):
+            await trio.sleep(200)
+            assert any(FULL.reason.encode() in run.stdin for run in machine.runs()) == is_sent
+    assert len([*tmp_path.glob("snapshot.alerts-*")]) == 1
 
 
 @in_virtual_time

@@ -311,7 +311,7 @@ async def test_a_hung_handler_delays_neither_other_handlers_nor_responses():
 async def test_a_query_is_declined_unless_a_script_succeeds_with_output(script):
     commands: list[Command] = []
     engine = an_engine(recording(commands))
-    async with running(engine, "query=x", launcher=FakeLauncher(x=script)):
+    async with running(engine, table("x", ("query", ""), timeout_s=60), launcher=FakeLauncher(x=script)):
         emit(engine, query(1))
         await trio.sleep(100)
     assert engine.counters["handler runs"] == 1
@@ -431,7 +431,7 @@ async def test_a_reported_result_is_discarded_unless_no_launcher_has_seen_the_qu
 @in_virtual_time
 async def test_failures_and_timeouts_are_logged_with_status_duration_and_output(caplog):
     engine, launcher = an_engine(), FakeLauncher(bad=Script(status=3, output=b"oops\n"), hung=HUNG)
-    async with running(engine, "user:bad=bad", table("hung", ("user", "hung")), launcher=launcher):
+    async with running(engine, "user:bad=bad", table("hung", ("user", "hung"), timeout_s=60), launcher=launcher):
         emit(engine, user("bad", 7), user("hung", 8))
         await trio.sleep(100)
     assert logged(caplog) == [
@@ -467,7 +467,8 @@ async def test_a_backlog_of_one_quick_script_is_no_warning(caplog):
 @in_virtual_time
 async def test_warnings_about_a_slow_script_are_repeated_only_every_ten_minutes(caplog):
     engine = an_engine()
-    async with running(engine, "slow", "next", launcher=FakeLauncher(slow=Script(50))):
+    handlers = [table(script, queue="q", timeout_s=60) for script in ("slow", "next")]
+    async with running(engine, *handlers, launcher=FakeLauncher(slow=Script(50))):
         for _ in range(11):
             emit(engine, user("x"))
             await trio.sleep(60)
@@ -484,7 +485,7 @@ async def test_the_warnings_about_one_script_do_not_suppress_those_about_another
     monkeypatch.setattr(dispatcher_module, "EVENTS_MAX", 0)
     engine = an_engine()
     signed = [table(script, ("query", ""), signers="/keys") for script in "cd"]
-    slow = [table(script, ("user", "")) for script in "ab"]
+    slow = [table(script, ("user", ""), timeout_s=60) for script in "ab"]
     async with running(engine, *slow, *signed, launcher=FakeLauncher(a=Script(50), b=Script(50))):
         emit(engine, user("x"), user("x"), query(1))
         await trio.sleep(60)

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 import trio
 
+from gossipd.config.loader import load
 from gossipd.core.events import MEMBERS, MemberEvent
 from gossipd.daemon.handlers.dispatch import dispatcher as dispatcher_module
 from gossipd.daemon.handlers.dispatch.faults import (
     EVENTS_TEXT_MAX,
     FAILURE_KEPT_S,
+    LONG_RUN_S,
     PILE_MIN,
     RECHECK_S,
     SERVICE_GRACE_S,
@@ -34,7 +38,8 @@ from tests.unit.daemon.handlers.dispatch.test_service_launcher import serve
 from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, query, running, table, user
 
 ON_USER = table("secret", ("user", ""))
-PATIENT = table("secret", ("user", ""), timeout_s=1e6)
+ON_JOIN = table("secret", ("member-join", ""), timeout_s=60)
+PATIENT = table("secret", ("user", ""), timeout_s=1e6, sets_timeout=True)
 
 
 def reasons(engine) -> list[str]:
@@ -82,28 +87,28 @@ def exited(status: int) -> ProcessResult:
     ],
 )
 @in_virtual_time
-async def test_a_handler_for_events_is_a_trouble_from_its_second_failure_until_it_succeeds(script, outcome):
+async def test_a_handler_for_member_events_is_a_trouble_from_its_second_failure_until_it_succeeds(script, outcome):
     engine, launcher = an_engine(), FakeLauncher(secret=script)
-    async with running(engine, table("other", ("query", "")), ON_USER, launcher=launcher) as dispatcher:
-        assert await after(engine, 100, user("a")) == []
-        assert await after(engine, 100, user("a")) == [f"handler 2 (user) keeps failing: its last run {outcome}"]
+    async with running(engine, table("other", ("query", "")), ON_JOIN, launcher=launcher) as dispatcher:
+        assert await after(engine, 100, JOIN) == []
+        assert await after(engine, 100, JOIN) == [f"handler 2 (member-join) keeps failing: its last run {outcome}"]
         assert "'secret'" in engine.faults.troubles()[0].advice
         launcher.scripts = {}
-        assert await after(engine, 100, user("a")) == []
+        assert await after(engine, 100, JOIN) == []
         launcher.scripts = {"secret": script}
-        assert await after(engine, 100, user("a")) == []
-        assert dispatcher.failure_counts() == {"1 query": "0", "2 user": "3"}
+        assert await after(engine, 100, JOIN) == []
+        assert dispatcher.failure_counts() == {"1 query": "0", "2 member-join": "3"}
 
 
 @in_virtual_time
 async def test_failures_end_when_the_handler_has_not_run_for_long_or_is_removed_but_not_with_any_reload():
     engine = an_engine()
-    async with running(engine, ON_USER, launcher=FakeLauncher(secret=Script(status=1))) as dispatcher:
-        assert await after(engine, FAILURE_KEPT_S, user("a"), user("b"))
+    async with running(engine, ON_JOIN, launcher=FakeLauncher(secret=Script(status=1))) as dispatcher:
+        assert await after(engine, FAILURE_KEPT_S, JOIN, JOIN)
         assert not await after(engine, 3)
-        dispatcher.replace([table("other", ("query", "")), ON_USER])
-        assert await after(engine, 2, user("a"))
-        emit(engine, user("a"), user("b"))
+        dispatcher.replace([table("other", ("query", "")), ON_JOIN])
+        assert await after(engine, 2, JOIN)
+        emit(engine, JOIN, JOIN)
         dispatcher.replace([])
         assert not reasons(engine) and not await after(engine, 5)
 
@@ -115,7 +120,7 @@ async def test_failures_end_when_the_handler_has_not_run_for_long_or_is_removed_
 @in_virtual_time
 async def test_a_handler_for_queries_fails_only_if_it_gives_no_answer(script, is_trouble):
     engine, launcher = an_engine(), FakeLauncher(secret=script)
-    async with running(engine, table("secret", ("query", "")), launcher=launcher):
+    async with running(engine, table("secret", ("query", ""), timeout_s=60), launcher=launcher):
         assert bool(await after(engine, 200, query(1), query(2))) == is_trouble
         launcher.scripts = {"secret": Script(status=2)}
         assert not await after(engine, 2, query(3))
@@ -125,7 +130,7 @@ async def test_a_handler_for_queries_fails_only_if_it_gives_no_answer(script, is
 async def test_an_answer_to_a_query_does_not_end_the_failures_for_events():
     handler = table("secret")
     engine, _, faults = following(handler)
-    for event in (user("a"), user("a"), query(1)):
+    for event in (JOIN, JOIN, query(1)):
         faults.of(handler).note_result(event, exited(1))
     assert reasons(engine) == ["handler 1 (*) keeps failing: its last run exited with status 1"]
 
@@ -182,7 +187,7 @@ async def test_a_long_list_of_events_is_cut_in_the_reason(length, mark):
     engine, name = an_engine(), "x" * (length - len("user:"))
     async with running(engine, table("secret", ("user", name)), launcher=FakeLauncher(secret=Script(status=1))):
         (reason,) = await after(engine, 3, user(name), user(name))
-    assert reason.startswith(f"handler 1 ({f'user:{name}'[:EVENTS_TEXT_MAX]}{mark}) keeps failing")
+    assert reason.startswith(f"handler 1 ({f'user:{name}'[:EVENTS_TEXT_MAX]}{mark}) has not succeeded")
 
 
 @in_virtual_time
@@ -267,8 +272,8 @@ async def test_a_long_script_is_no_trouble_if_nothing_waits_or_if_it_has_taken_a
 async def test_dropped_events_are_a_trouble_for_a_while(monkeypatch):
     monkeypatch.setattr(dispatcher_module, "EVENTS_MAX", 2)
     engine = an_engine()
-    async with running(engine, ON_USER, launcher=FakeLauncher(secret=Script(0.001))):
-        assert "events are dropped" in (await after(engine, 1, *[user("a")] * 4))[0]
+    async with running(engine, ON_JOIN, launcher=FakeLauncher(secret=Script(0.001))):
+        assert "events are dropped" in (await after(engine, 1, *[JOIN] * 4))[0]
         assert not await after(engine, QUIET_MIN_S)
 
 
@@ -366,12 +371,12 @@ async def test_a_member_that_is_left_out_is_mentioned_and_tried_again_if_a_check
 # The handler service
 
 
-@pytest.mark.parametrize("handlers", [[], [ON_USER]])
+@pytest.mark.parametrize("handlers", [[], [ON_JOIN]])
 @in_virtual_time
 async def test_a_missing_socket_of_the_service_is_a_trouble_if_there_are_handlers(tmp_path, handlers):
     engine, path = an_engine(), tmp_path / "handlers.sock"
     async with running(engine, *handlers, launcher=ServiceLauncher(str(path), "")):
-        assert not await after(engine, 5, user("a"), user("b"))
+        assert not await after(engine, 5, JOIN, JOIN)
         assert len(await after(engine, SERVICE_GRACE_S)) == len(handlers)
         path.touch()
         with pytest.MonkeyPatch.context() as patch:
@@ -408,7 +413,7 @@ async def test_every_kind_of_trouble_ends_with_the_removal_of_its_handler():
     launcher.error = "there is no user ann"
     faults.of(ON_USER).verify_can_run()
     faults.of(ON_USER).note_dropped_event()
-    for event in (user("a"), user("a"), MemberEvent(MEMBERS, [])):
+    for event in (JOIN, JOIN, MemberEvent(MEMBERS, [])):
         faults.of(ON_USER).note_result(event, exited(1))
     assert len(reasons(engine)) == 4
     faults.replace([])
@@ -437,3 +442,57 @@ async def test_a_member_that_is_leaving_is_not_a_failed_member_in_the_file():
     async with running(engine, members_handler(), launcher=launcher):
         assert not await after(engine, 2)
     assert len(launcher.runs) == 1
+
+
+@pytest.mark.parametrize("event", [user("a"), query(1), JOIN])
+@in_virtual_time
+async def test_a_lone_script_that_hangs_is_a_trouble_until_it_ends_and_then_may_take_twice_as_long(event):
+    engine, launcher = an_engine(), FakeLauncher(secret=Script(900))
+    async with running(engine, table("secret"), launcher=launcher):
+        assert not await after(engine, LONG_RUN_S - 1, event)
+        assert await after(engine, 2) == ["handler 1 (*) has a run that has not ended after 10m"]
+        assert not await after(engine, 300)
+        launcher.scripts["secret"] = Script(2000)
+        assert not await after(engine, 1799, event)
+        assert await after(engine, 2) == ["handler 1 (*) has a run that has not ended after 30m"]
+
+
+@pytest.mark.parametrize(("line", "is_trouble"), [("", True), ("timeout = '2h'", False), ("timeout = '12h'", False)])
+@in_virtual_time
+async def test_a_timeout_in_the_settings_allows_a_long_run_also_after_a_reload(tmp_path, line, is_trouble):
+    (tmp_path / "a.toml").write_text(f"[[handler]]\nrun = 'secret'\n{line}\n")
+    (handler,) = load([str(tmp_path / "a.toml")]).handlers
+    engine = an_engine()
+    before = table("secret", unsafe_names=False)
+    async with running(engine, before, launcher=FakeLauncher(secret=Script(5000))) as dispatcher:
+        assert await after(engine, LONG_RUN_S + 1, user("a"))
+        dispatcher.replace([handler])
+        assert bool(reasons(engine)) == is_trouble
+        dispatcher.replace([])
+        assert not reasons(engine)
+
+
+@pytest.mark.parametrize(("name", "is_trouble"), [("exec", False), ("deploy", True)])
+@in_virtual_time
+async def test_a_signed_command_may_take_long_but_no_other_signed_query(name, is_trouble):
+    engine = an_engine()
+    handler = table("secret", ("query", "exec"), ("query", "deploy"), signers="/keys")
+    async with running(engine, handler, launcher=FakeLauncher(secret=Script(5000))):
+        assert bool(await after(engine, 4000, replace(query(1, name), signature=b"x"))) == is_trouble
+
+
+@in_virtual_time
+async def test_a_script_that_hangs_and_holds_up_others_is_one_trouble():
+    engine = an_engine()
+    async with running(engine, ON_USER, launcher=FakeLauncher(secret=Script(5000))):
+        (reason,) = await after(engine, LONG_RUN_S + 1, user("a"), user("a"))
+    assert "queue behind it" in reason
+
+
+@in_virtual_time
+async def test_a_script_in_serfs_syntax_that_hangs_is_a_trouble_and_is_not_killed():
+    engine, launcher = an_engine(), FakeLauncher(secret=Script(1e6))
+    async with running(engine, "user=secret", launcher=launcher):
+        assert not await after(engine, LONG_RUN_S - 1, user("a"))
+        assert await after(engine, 2) == ["handler 1 (user) has a run that has not ended after 10m"]
+        assert not await after(engine, 1e6) and launcher.runs[0].end == 1e6
