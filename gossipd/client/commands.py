@@ -142,7 +142,7 @@ def _select(client: Client, nodes: Iterable[str] | None, excluded: set[str], tag
     names = [] if nodes is None else _names(nodes)
     if nodes is not None and not names:
         raise ValueError("nodes is empty; for all members, pass None")
-    targets = Targets(client.members(unlisted=True), names, tags, excluded=excluded)
+    targets = Targets(client.members(unlisted=True, missing=True), names, tags, excluded=excluded)
     untagged = targets.selected_by_accident()
     missing_tags = {untagged.get(name) for name in targets.alive}
     for tag, expression in tags.items():

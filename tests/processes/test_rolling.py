@@ -6,6 +6,7 @@ import json
 import os
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 import tomllib
@@ -21,13 +22,14 @@ from tests.support.ssh_keys import make_keys
 
 
 def start_members(
-    lab: Lab, handler: str, names: tuple[str, ...] = ("web1", "web2"), checked: bool = False
+    lab: Lab, handler: str, names: tuple[str, ...] = ("web1", "web2"), checked: bool = False, **settings
 ) -> list[Gossipd]:
     """Start lb, and members with this handler and the service web.
 
     With `checked`, the service is down while the file NAME.broken exists. The frequent checks take much CPU time.
+    `settings` are further tables for lb.
     """
-    agents = [lab.gossipd("lb", settings={"snapshot": {"path": str(lab.directory / "lb.snapshot")}})]
+    agents = [lab.gossipd("lb", settings={"snapshot": {"path": str(lab.directory / "lb.snapshot")}, **settings})]
     for name in names:
         agent = lab.gossipd(name, tags={"role": "web"})
         check = f"test ! -e {lab.directory}/{name}.broken"
@@ -129,6 +131,26 @@ def test_a_job_outlives_its_command_and_a_cut_output_is_no_success(lab, ctl, exa
             "exec", "--node=web1", f"--output-dir={lab.directory}/out", "--", f"head -c {size} /dev/zero"
         )
         assert (code, out.split()) == (status, [row, "1", "web1"])
+
+
+@pytest.mark.slow
+def test_a_reaped_member_fails_a_command_that_selects_it_until_it_is_forgotten(lab, ctl, example):
+    def run(*options):
+        code, out, _ = ctl("exec", "--json", *options, "--", "true")
+        return code, json.loads(out)["missed"]
+
+    lb, _, web2 = start_members(lab, example, serf={"reconnect_timeout": "1s", "reap_interval": "200ms"})
+    web2.kill()
+    wait_until(lambda: "web2" not in lb.members(), "web2 is reaped")
+    assert run("--tag=role=web") == run("--service=web", "--batch=1") == (4, ["web2"])
+    assert run("--tag=role=web", "--exclude=web2") == run("--node=web1") == (0, [])
+    lb.signal(signal.SIGTERM)
+    lb.wait_for_exit()
+    lb.start()
+    wait_until(lambda: "web1" in lb.members(), "lb has rejoined")
+    assert run("--tag=role=web") == (4, ["web2"]) and "web2" not in lb.members()
+    assert ctl("forget", "web2")[0] == 0
+    assert run("--tag=role=web") == (0, [])
 
 
 @pytest.mark.slow

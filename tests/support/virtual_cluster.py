@@ -149,7 +149,7 @@ class ClusterClient:
         self._cluster.announcements.append(self._cluster.now)
         return [RollingRun(run) for run in self._cluster.other_runs]
 
-    def members(self, status: str = "", unlisted: bool = False) -> list[Member]:
+    def members(self, status: str = "", unlisted: bool = False, missing: bool = False) -> list[Member]:
         self.greet()
         members = [
             Member(

@@ -3,7 +3,7 @@
 signing.py does the same for a signed query, and rolling.py sends either kind in batches. For example:
 
     with QuerySender(Client, Request("deploy", b"v2"), receiver) as sender:
-        targets = Targets(sender.client.members(unlisted=True), [], {"role": "web"})
+        targets = Targets(sender.client.members(unlisted=True, missing=True), [], {"role": "web"})
         summary = run_unsigned(sender, targets)
 """
 

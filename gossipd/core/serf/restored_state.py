@@ -32,7 +32,7 @@ class RestoredState:
 
     alive: dict[str, str] = field(default_factory=dict)  # Addresses, as "host:port".
     failed: dict[str, str] = field(default_factory=dict)  # Addresses, also of members that stopped for a while.
-    tags: dict[str, bytes] = field(default_factory=dict)  # Metadata, except of members that stopped for a while.
+    tags: dict[str, bytes] = field(default_factory=dict)  # Metadata, except that in `stopped` and `missing`.
     clock: int = 0
     event_clock: int = 0
     query_clock: int = 0
@@ -43,6 +43,7 @@ class RestoredState:
     ends_in_newline: bool = True  # If False, the last line was incomplete and was ignored.
     node: str | None = None  # The owner's name. Snapshots of Serf and of earlier gossipd versions have none.
     stopped: dict[str, bytes] = field(default_factory=dict)  # Metadata of members that stopped for a while.
+    missing: dict[str, bytes] = field(default_factory=dict)  # Metadata of failed members that have been reaped.
     is_damaged: bool = False  # If True, the file may have listed further members.
     left: dict[str, str] = field(default_factory=dict)  # Addresses of members that left for good.
     times: dict[str, DepartureTime] = field(default_factory=dict)  # Earlier versions of gossipd stored none.
@@ -88,6 +89,7 @@ class RestoredState:
             left=dict(self.left),
             tags=dict(self.tags),
             stopped=dict(self.stopped),
+            missing=dict(self.missing),
             times=dict(self.times),
             status_ltimes=dict(self.status_ltimes),
             stops=dict(self.stops),
@@ -107,7 +109,7 @@ class RestoredState:
     def drop(self, name: str) -> None:
         """Discard all about a member, except a prune."""
         self.drop_departure(name)
-        for entries in (self.alive, self.failed, self.tags, self.stopped):
+        for entries in (self.alive, self.failed, self.tags, self.stopped, self.missing):
             entries.pop(name, None)
 
     def is_from_other_cluster(self, cluster: str) -> bool:
@@ -128,6 +130,7 @@ class RestoredState:
         self.failed = {}
         self.tags = {}
         self.stopped = {}
+        self.missing = {}
         self.left = {}
         self.times = {}
         self.events = None
@@ -160,6 +163,7 @@ class RestoredState:
                 meta = self.stopped[name]
             elif name in self.times:
                 stage = Stage.MISSING
+                meta = self.missing.get(name, b"")
             else:
                 stage = Stage.ADDRESS_ONLY
             time = self.times.get(name) or DepartureTime(now, 0)

@@ -20,13 +20,14 @@ gossipd adds these lines, which Serf skips as comments:
     # left: NAME HOST:PORT      A member left for good. It is listed until it is reaped, but is not retried.
     # tags: NAME HEX            The metadata of an alive, failed or left member.
     # since: NAME TIME NUMBER   When a member departed, in Unix seconds, and its incarnation. A failed member with a
-                                time but no metadata has been reaped, and is missing.
+                                time but no `tags` or `stopped` line has been reaped, and is missing.
     # secondhand: NAME          This node knows a departed member only from the record of a peer.
     # silent: NAME              A member's machine has been silent since its failure (see members/lost_machines.py).
     # lost: NAME                A departed member's machine has been silent for too long.
     # withheld: NAME            The cluster does not know a former member, so this node does not pass it on.
     # horizon: N                Stale records count only from this Lamport time on. The default lies above `clock`.
     # stopped: NAME HEX         The metadata of a member that stopped for a while.
+    # missing: NAME HEX         The metadata of a missing member.
     # status: NAME N            The Lamport time of the last intent about a member.
     # stop: NAME N,KIND,N       The Lamport time and the kind of a member's leave, and its timeout in seconds.
     # pruned: HEX TIME N        The name of a forgotten member, and when that was in Unix seconds and in Lamport time.
@@ -94,6 +95,7 @@ _WITHHELD = b"# withheld: "
 _HORIZON = b"# horizon: "
 _TAGS = b"# tags: "
 _STOPPED = b"# stopped: "
+_MISSING = b"# missing: "
 _CLUSTER = b"# cluster: "
 _INVITED = b"# invited"
 _MDNS = b"# mdns: "
@@ -144,6 +146,7 @@ class SnapshotParser:
         # The hexadecimal metadata by name. It is decoded at the end, for the members that are still listed.
         self._tags: dict[str, bytes] = {}
         self._stopped: dict[str, bytes] = {}
+        self._missing: dict[str, bytes] = {}
         self._withheld: set[str] = set()
         self._named: list[Address] = []
         self._has_clock = False
@@ -179,6 +182,7 @@ class SnapshotParser:
         restored.named = tuple(self._named) if restored.mdns_names else ()
         restored.tags = self._decode_metadata(self._tags)
         restored.stopped = self._decode_metadata(self._stopped)
+        restored.missing = self._decode_metadata(self._missing)
         restored.ends_in_newline = not self._partial_line and not self._skipping_line
         # gossipd begins the file with the node's name, and ends it with the clock.
         if not restored.ends_in_newline or (restored.node is not None and not self._has_clock):
@@ -224,6 +228,8 @@ class SnapshotParser:
             self._parse_metadata(line.removeprefix(_TAGS), into=self._tags)
         elif line.startswith(_STOPPED):
             self._parse_metadata(line.removeprefix(_STOPPED), into=self._stopped)
+        elif line.startswith(_MISSING):
+            self._parse_metadata(line.removeprefix(_MISSING), into=self._missing)
         elif line.startswith(_NODE):
             restored.node = to_text(line.removeprefix(_NODE))
         elif line.startswith(_KEY):
@@ -401,7 +407,7 @@ def serialize(state: RestoredState, wall_offset_s: float, *, has_left: bool) -> 
         lines += [_NAMED + to_bytes(address) for address in map(format_address, state.named) if address in listed]
     for keyword, addresses in (_ALIVE, state.alive), (_FAILED, state.failed), (_LEFT, state.left):
         lines += [keyword + to_bytes(f"{name} {address}") for name, address in addresses.items()]
-    for keyword, metadata in (_TAGS, state.tags), (_STOPPED, state.stopped):
+    for keyword, metadata in (_TAGS, state.tags), (_STOPPED, state.stopped), (_MISSING, state.missing):
         lines += [keyword + to_bytes(f"{name} {meta.hex()}") for name, meta in metadata.items()]
     for name, time in state.times.items():
         lines.append(_SINCE + to_bytes(f"{name} {max(0.0, time.since + wall_offset_s):.3f} {time.incarnation}"))

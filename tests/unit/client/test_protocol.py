@@ -131,6 +131,7 @@ def test_filters_are_sent_as_they_are_if_they_need_not_match_whole_values():
 def test_the_keys_that_serf_does_not_know_are_sent_only_on_request():
     members = {"Tags": {}, "Status": "", "Name": ""}
     assert (Echo().members(), Echo().members(unlisted=True)) == (members, members | {"Unlisted": True})
+    assert Echo().members(missing=True) == members | {"Missing": True}
     join = {"Existing": ["seed"], "Replay": False}
     assert (Echo().join(["seed"]), Echo().join(["seed"], confirm=True)) == (join, join | {"Confirm": True})
     assert greetings(own_view=False, auth_key="") == [("handshake", {"Version": 1})]

@@ -15,7 +15,7 @@ from gossipd.ctl.text.progress import Progress
 def select_targets(options: QueryOptions, client: Client) -> Targets:
     """Return the selected members, with a warning for each probable mistake. Raises UsageError or ClientError."""
     arguments = options.arguments
-    members = client.members(unlisted=True)
+    members = client.members(unlisted=True, missing=True)
     known = {member.name for member in members}
     included = NodeList("--node", arguments.texts("node"), known)
     excluded = NodeList("--exclude", arguments.texts("exclude"), known)
