@@ -23,7 +23,7 @@ READ_BYTES = 1 << 16
 RETRY_S = 0.02
 """The pause between attempts to connect while the daemon's listen queue is full."""
 WAITING_MAX = 1 << 16
-"""How many unread records a stream queues. Further ones are dropped, because each may take 1 KB of memory."""
+"""How many unread records a stream queues. A further one ends it, because each may take 1 KB of memory."""
 
 
 def greetings(own_view: bool, auth_key: str) -> list[tuple[str, Body]]:
@@ -77,12 +77,23 @@ class Records:
     def __init__(self) -> None:
         self.seq = 0  # assigned when the request is made
         self.wanted = True
-        self.waiting: deque[Body] = deque()
+        self.waiting: deque[Body | None] = deque()  # None marks an overflow
 
     def take(self, record: Body) -> None:
-        """Queue a record, or drop it if the queue is full or the stream is being ignored."""
-        if self.wanted and len(self.waiting) < WAITING_MAX:
-            self.waiting.append(record)
+        """Queue a record, unless the stream is being ignored. One that does not fit ends the stream."""
+        if self.wanted:
+            self.wanted = len(self.waiting) < WAITING_MAX
+            self.waiting.append(record if self.wanted else None)
+
+    def pop(self) -> Body:
+        """Remove and return the oldest record. Raises ClientError where the queue has overflowed."""
+        record = self.waiting[0]
+        if record is None:
+            raise ClientError(
+                f"more than {WAITING_MAX} items of this iteration were unread, so the later ones are lost"
+            )
+        self.waiting.popleft()
+        return record
 
     def ignore(self) -> None:
         """Drop the queued records and all future ones."""

@@ -51,7 +51,7 @@ class SerfClient(Client):
         while True:
             for index, records in enumerate(buffers):
                 while records.waiting:
-                    yield index, records.waiting.popleft()
+                    yield index, records.pop()
             self._receive()
 
 

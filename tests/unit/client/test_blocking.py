@@ -408,15 +408,15 @@ def test_finished_queries_leave_no_state_in_the_session(daemon):
         assert client.stats() and not client._session._streams
 
 
-def test_a_full_stream_queue_drops_new_records():
+def test_a_stream_whose_queue_overflows_yields_the_queued_records_and_then_raises():
     records = Records()
     for number in range(WAITING_MAX + 5):
         records.take({"number": number})
-    assert [records.waiting[0], records.waiting[-1], len(records.waiting)] == [
-        {"number": 0},
-        {"number": WAITING_MAX - 1},
-        WAITING_MAX,
-    ]
+    assert [records.pop()["number"] for _ in range(WAITING_MAX)] == list(range(WAITING_MAX))
+    for _ in range(2):
+        records.take({"number": -1})
+        with pytest.raises(ClientError, match="more than 65536 items of this iteration were unread"):
+            records.pop()
 
 
 def test_a_query_that_never_ends_times_out(tmp_path):
