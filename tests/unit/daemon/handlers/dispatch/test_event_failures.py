@@ -232,6 +232,27 @@ async def test_the_service_keeps_a_result_across_restarts_and_edits(daemon, scri
     assert runs(service) == "adeploy" and not service.kept and not engine.node.host.handler_runs.unfinished()
 
 
+@pytest.mark.parametrize(
+    ("handlers", "payloads"),
+    [([ON_USER], [b"v1", b"v2"]), ([replace(one, queue="q") for one in (ON_USER, DEPLOY)], [b""])],
+)
+@in_virtual_time
+async def test_a_run_keeps_its_result_if_the_previous_one_had_the_same_token(daemon, monkeypatch, handlers, payloads):
+    save = record_file.RecordFile.save
+
+    async def save_slowly(file):
+        await trio.sleep(1)  # The next run starts before the previous one is forgotten.
+        return await save(file)
+
+    monkeypatch.setattr(record_file.RecordFile, "save", save_slowly)
+    service = Service(a=Script(50))
+    async with daemon(service, *handlers) as (engine, _):
+        await after(engine, 60, *(user("deploy", payload=payload) for payload in payloads))
+    async with daemon(service, *handlers) as (engine, _):
+        assert not await after(engine, 100)
+    assert len(service.runs) == 2 and not service.kept
+
+
 @in_virtual_time
 async def test_each_of_two_handlers_for_an_event_gets_its_own_result(daemon):
     service, handlers = Service(a=Script(50), b=Script(50, 3)), [ON_USER, replace(ON_USER, script="b")]
