@@ -10,6 +10,7 @@ import trio
 from gossipd.config.loader import load
 from gossipd.core.events import MEMBERS, MemberEvent
 from gossipd.daemon.handlers.dispatch import dispatcher as dispatcher_module
+from gossipd.daemon.handlers.dispatch.executor import CHILDREN_MAX
 from gossipd.daemon.handlers.dispatch.faults import (
     EVENTS_TEXT_MAX,
     FAILURE_KEPT_S,
@@ -479,6 +480,42 @@ async def test_a_signed_command_may_take_long_but_no_other_signed_query(name, is
     handler = table("secret", ("query", "exec"), ("query", "deploy"), signers="/keys")
     async with running(engine, handler, launcher=FakeLauncher(secret=Script(5000))):
         assert bool(await after(engine, 4000, replace(query(1, name), signature=b"x"))) == is_trouble
+
+
+@in_virtual_time
+async def test_commands_that_hang_hold_up_no_other_script_and_are_a_trouble_while_further_ones_wait():
+    engine, launcher = an_engine(), FakeLauncher(secret=Script(5000))
+    commands = [replace(query(number, "exec"), signature=b"x") for number in range(CHILDREN_MAX + 1)]
+    handlers = table("secret", ("query", "exec"), signers="/keys"), table("deploy", ("user", ""))
+    async with running(engine, *handlers, launcher=launcher):
+        assert not await after(engine, 1000, *commands[1:])
+        assert not await after(engine, WAIT_MAX_S - 1, commands[0], user("a"))
+        assert launcher.timeline()[-1] == ("deploy", 1000, 1001)
+        assert await after(engine, 2) == ["commands wait for minutes, because 64 others are still running"]
+        assert not await after(engine, 4000)
+
+
+@in_virtual_time
+async def test_a_long_wait_for_a_slot_is_a_trouble():
+    engine = an_engine()
+    handlers = [replace(PATIENT, script=str(number)) for number in range(CHILDREN_MAX + 1)]
+    async with running(engine, *handlers, launcher=FakeLauncher(**{one.script: Script(400) for one in handlers})):
+        assert not await after(engine, WAIT_MAX_S - 1, user("a"))
+        assert await after(engine, 2) == ["handlers wait for minutes, because 64 scripts are still running"]
+        assert not await after(engine, 100)
+
+
+@in_virtual_time
+async def test_a_handler_for_members_and_events_has_a_time_limit_for_each():
+    engine, launcher = an_engine(), FakeLauncher(secret=Script(100))
+    async with running(engine, table("secret", (MEMBERS, ""), ("user", "")), launcher=launcher):
+        assert await after(engine, 300, user("a")) == [
+            "handler 1 (members,user) has left its file out of date: its last run timed out after 60 s"
+        ]
+    assert {(run.variables[b"SERF_EVENT"], round(run.end - run.start)) for run in launcher.runs if run.end} == {
+        (b"members", 60),
+        (b"user", 100),
+    }
 
 
 @in_virtual_time

@@ -59,6 +59,17 @@ async def test_a_cancel_needs_a_signature_waits_for_nothing_and_fails_the_comman
 
 
 @in_real_time
+async def test_a_running_command_takes_no_slot_of_other_scripts(machine, with_service, monkeypatch):
+    monkeypatch.setattr(executor, "CHILDREN_MAX", 1)
+    monkeypatch.setattr(server, "RUNS_MAX", 1)
+    machine.configure(handler_table(signers=machine.signers) + handler_table("echo done", on="query:other"))
+    async with machine.daemon(with_service) as daemon:
+        await start(daemon, b"echo; exec sleep 50\n")
+        assert await daemon.ask(b"", name="other") == (0, "done\n")
+        assert await daemon.ask(CANCEL, a_key().sign(CANCEL)) == (0, "cancelled\n")
+
+
+@in_real_time
 async def test_the_list_needs_a_signature_waits_for_nothing_and_has_no_input(machine, with_service, monkeypatch):
     monkeypatch.setattr(executor, "CHILDREN_MAX", 1)
     monkeypatch.setattr(server, "RUNS_MAX", 1)
