@@ -1,7 +1,8 @@
-"""Asks systemd and the journal why gossipd.service has failed."""
+"""Asks systemd for the state of gossipd.service, and the journal why it has failed."""
 
 from __future__ import annotations
 
+import os
 from subprocess import run
 
 from gossipd.ctl.journal import NO_ACCESS, decode_field, may_read_system_journal, read_entries
@@ -13,13 +14,18 @@ ERROR_PRIORITY = 3  # syslog's LOG_ERR
 _PROPERTIES = "Result,ExecMainPID,ExecMainStatus,ExecMainExitTimestampMonotonic"
 
 
+def unit_properties(names: str) -> dict[str, str]:
+    """Return the properties of gossipd.service with these comma-separated names, or nothing if systemd does not run."""
+    try:
+        shown = run(["systemctl", "show", f"--property={names}", "gossipd"], capture_output=True)
+    except OSError:
+        return {}
+    return dict(line.partition("=")[::2] for line in os.fsdecode(shown.stdout).splitlines())
+
+
 def service_failure() -> CommandFailed | None:
     """Return an error that says why the service's last process failed, or None if it did not or there is no systemd."""
-    try:
-        result = run(["systemctl", "show", f"--property={_PROPERTIES}", "gossipd"], capture_output=True, text=True)
-    except FileNotFoundError:
-        return None
-    unit = dict(line.partition("=")[::2] for line in result.stdout.splitlines())
+    unit = unit_properties(_PROPERTIES)
     if unit.get("Result", "success") == "success":
         return None
     if lines := _last_errors(unit["ExecMainPID"], int(unit["ExecMainExitTimestampMonotonic"]) / 1e6):

@@ -12,10 +12,11 @@ from gossipd.base.paths import SYSTEM_SOCKET
 from gossipd.client.blocking import Client, Unreachable
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import connect, explicit_address, is_local_daemon, listening_socket_of
-from gossipd.ctl.service_failure import service_failure
+from gossipd.ctl.service_failure import service_failure, unit_properties
 from gossipd.ctl.text.output import CommandFailed, Exit, warn
 
 STDERR_FD = 2
+_PROPERTIES = "MainPID,UnitFileState"
 _DISABLED_STATES = ("disabled", "enabled-runtime", "linked", "linked-runtime", "masked", "masked-runtime")
 
 
@@ -67,7 +68,7 @@ class Service:
 
     def enable(self) -> bool:
         """Enable the service at boot if it is the daemon that `connect` has reached. Return False on failure."""
-        unit = {} if self._was_started or not is_local_daemon(self._arguments) else _unit_properties()
+        unit = {} if self._was_started or not is_local_daemon(self._arguments) else unit_properties(_PROPERTIES)
         state = unit.get("UnitFileState", "")
         if not self._was_started:
             if state not in _DISABLED_STATES:
@@ -93,15 +94,6 @@ class Service:
             return False
         socket = listening_socket_of(pid) or SYSTEM_SOCKET  # Only root can see the process's sockets.
         return os.path.realpath(socket) == os.path.realpath(self._address)
-
-
-def _unit_properties() -> dict[str, str]:
-    """Return the process and the state at boot of gossipd.service, or nothing if systemd does not run."""
-    try:
-        shown = run(["systemctl", "show", "--property=MainPID,UnitFileState", "gossipd"], capture_output=True)
-    except OSError:
-        return {}
-    return dict(line.partition("=")[::2] for line in os.fsdecode(shown.stdout).splitlines())
 
 
 def _systemctl(verb: str) -> bool:
