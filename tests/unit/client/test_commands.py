@@ -11,13 +11,8 @@ from gossipd.client.commands import run_command
 from gossipd.model.commands.exec_payload import INPUT_BYTES_MAX
 from gossipd.model.signatures.statement import run_id_of
 from tests.support.pages import text_of
-from tests.support.ssh_keys import make_home, make_keys
+from tests.support.ssh_keys import make_home
 from tests.support.virtual_cluster import install_cluster
-
-
-@pytest.fixture(scope="module")
-def keys(tmp_path_factory):
-    return make_keys(tmp_path_factory.mktemp("keys"))
 
 
 @pytest.fixture

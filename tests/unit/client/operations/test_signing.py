@@ -29,14 +29,9 @@ from gossipd.client.operations.signing_errors import (
 from gossipd.client.operations.signing_key import SigningKey, select_key
 from tests.support.paths import ROOT
 from tests.support.processes import WAIT_S, die_with_parent, wait_until
-from tests.support.ssh_keys import make_home, make_keys, signed_by, statement_of
+from tests.support.ssh_keys import make_home, signed_by, statement_of
 from tests.support.virtual_cluster import EPOCH, virtual_cluster
 from tests.unit.client.operations.queries import WEB_SERVERS, Caller, groups
-
-
-@pytest.fixture(scope="module")
-def keys(tmp_path_factory):
-    return make_keys(tmp_path_factory.mktemp("keys"))
 
 
 @pytest.fixture(autouse=True)

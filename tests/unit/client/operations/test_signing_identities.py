@@ -24,7 +24,6 @@ from tests.unit.daemon.handlers.signing import a_key, handler_table, ssh_keygen
 
 pytestmark = pytest.mark.slow
 
-keys = test_signing.keys
 home = test_signing.home
 cluster = test_signing.cluster
 caller = test_signing.caller

@@ -35,13 +35,8 @@ from gossipd.model.commands.exec_payload import INPUT_BYTES_MAX
 from tests.support.paths import ROOT
 from tests.support.processes import WAIT_S, wait_until
 from tests.support.screens import assert_screen
-from tests.support.ssh_keys import make_home, make_keys, signed_by, statement_of
+from tests.support.ssh_keys import make_home, signed_by, statement_of
 from tests.support.virtual_cluster import install_cluster
-
-
-@pytest.fixture(scope="module")
-def keys(tmp_path_factory):
-    return make_keys(tmp_path_factory.mktemp("keys"))
 
 
 @pytest.fixture(autouse=True)

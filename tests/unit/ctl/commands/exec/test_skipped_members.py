@@ -10,18 +10,13 @@ import pytest
 from gossipd.client import commands
 from gossipd.client.blocking import Member
 from gossipd.client.operations.targets import Targets
-from tests.support.ssh_keys import make_home, make_keys
+from tests.support.ssh_keys import make_home
 from tests.support.virtual_cluster import install_cluster
 
 SKIPPED = (
     "gossipctl: skipped: web2 is not alive. Remove a member that is gone for good with `gossipctl forget`. "
     "Otherwise, when it is back, run: "
 )
-
-
-@pytest.fixture(scope="module")
-def keys(tmp_path_factory):
-    return make_keys(tmp_path_factory.mktemp("keys"))
 
 
 @pytest.fixture
