@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from tests.support.fleet import Fleet
-from tests.support.processes import wait_until
 
 
 @pytest.mark.slow
@@ -13,10 +12,7 @@ def test_old_failures_and_then_a_fresh_one_are_forgotten_by_both_kinds_and_verif
     with Fleet(4, healthy=True) as fleet:
         others = [fleet.lab.gossipd("g2", key=fleet.key), fleet.lab.serf("s1", key=fleet.key)]
         agents = [fleet.daemon, *others]
-        fleet.lab.start(*others)
-        for agent in others:
-            agent.join(fleet.daemon.gossip)
-        wait_until(lambda: all(len(agent.members()) == 6 for agent in agents), "all list each other")
+        fleet.start_agents(*others)
         old = fleet.add_short_lived(200)
         (fresh,) = fleet.add_short_lived(1, ago_s=0.0)
 

@@ -107,8 +107,8 @@ class Fleet:
     """A context in which `daemon` lists `members` members, including itself and those that have crashed.
 
     Unless it is `healthy`, seven members have crashed hours ago, and a few service instances are down or drained.
-    With `markup`, two live members have HTML in their names, tags and check reasons. Further real agents can be added
-    to `lab`, with the encryption key `key`, and must then join the daemon.
+    With `markup`, two live members have HTML in their names, tags and check reasons. Further real agents are created
+    in `lab`, with the encryption key `key`, and passed to `start_agents`.
     """
 
     def __init__(self, members: int = 15, *, healthy: bool = False, markup: bool = False) -> None:
@@ -134,6 +134,19 @@ class Fleet:
 
     def __exit__(self, *exception: Any) -> None:
         self._cleanup.__exit__(*exception)
+
+    def start_agents(self, *agents: Agent) -> None:
+        """Start real agents, and wait until all real agents list them.
+
+        Each joins all that came before it. The stand-in members swallow the gossip that they receive, so an agent could
+        otherwise miss a newcomer until it happens to choose a real one for a push/pull.
+        """
+        earlier = self._running_agents()
+        self.lab.start(*agents)
+        for agent in agents:
+            agent.join(*(peer.gossip for peer in earlier))
+            earlier.append(agent)
+        self._wait_for([agent.name for agent in earlier], "alive")
 
     # Commands
 
