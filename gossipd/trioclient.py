@@ -1,3 +1,3 @@
-"""An alias of `gossipd.client.trio`, kept for programs that import the client by this name."""
+"""An alias of `gossipd.client.trio`, kept because the manual of 0.4 shows it."""
 
 from gossipd.client.trio import *  # noqa: F403

@@ -1,7 +1,7 @@
 """The daemon's state, decoded from the strings in its statistics.
 
 In Serf's protocol, the reply to `stats` is a map of sections whose values are all strings. This is the one place that
-knows their keys. Serf's agent and earlier versions of gossipd lack some sections and keys, so each of them is optional.
+knows their keys. Serf's agent lacks some sections and keys, so each of them is optional.
 
 `gossipctl members` imports this module, so it must not import anything slow.
 """
@@ -48,7 +48,7 @@ class DaemonState:
         tags_unsaved: Why the tags that are in effect could not be saved, as text for people.
         query_timeout_s: The default timeout of a query, or None if it is not reported.
         seeds: The state of each seed, as text for people.
-        pending_seeds: The seeds that remain to be joined. Earlier versions of gossipd report none.
+        pending_seeds: The seeds that remain to be joined.
         counters: How often each counted thing has happened, such as "flaps" or "decrypt failed".
         handler_failures: The number of failed runs of each handler that has had any.
     """

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from gossipd.model.members.forget_errors import still_alive_error, unknown_member_error
+from gossipd.model.members.forget_errors import unknown_member_error
 
 
 class JoinFailure(Enum):
@@ -71,11 +71,6 @@ def is_query_unknown_to_serf(error: Exception) -> bool:
     gossipd sends a more specific error instead.
     """
     return str(error) == "No pending queries matching ID"
-
-
-def is_member_alive(error: Exception, name: str) -> bool:
-    """Return True if gossipd refused to forget the member `name` because it is alive."""
-    return str(error) == still_alive_error(name)
 
 
 def is_member_unknown(error: Exception, name: str) -> bool:

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 
 LARGE = "0123456789" * 500 + "\n"
 QUERIES = ("marker", "large", "signed", "large-batch", "signed-batch", "split", "rolling", "watched")
-UNSUPPORTED = "bea runs Serf or an earlier gossipd, and ran nothing"
+UNSUPPORTED = "bea runs Serf, and ran nothing"
 # These names make a filter too large for a packet.
 ABSENT = [f"absent-{number:03}.rack-000.europe.prod.example.com" for number in range(40)]
 

@@ -7,7 +7,6 @@ import time
 
 import pytest
 
-from tests.packages.conftest import INSTALL
 from tests.packages.guides import WITHIN_S, follow
 from tests.support.pages import commands_in, section_of
 from tests.support.processes import wait_until
@@ -78,12 +77,3 @@ def test_a_cluster_formed_by_mdns_and_seeds_follows_the_guides_for_handlers_and_
     web1.run("systemd-run python3 -m http.server 8080")
     follow("handlers.md", machines, ipv6=False)
     follow("from-consul.md", machines, ipv6=False)
-
-
-def test_the_package_warns_of_an_haproxy_template_without_a_user(boot):
-    (lb,) = boot("lb")
-    lb.write("/etc/gossipd/haproxy.j2", "global\n    maxconn 256\n    # user haproxy\n")
-    assert "HAProxy may be serving as root" in lb.run(INSTALL)
-    assert "runs HAProxy as root" in lb.run("zcat /usr/share/doc/gossipd/changelog.gz")
-    lb.run("cp /usr/share/doc/gossipd/examples/render/haproxy.j2 /etc/gossipd/")
-    assert "HAProxy" not in lb.run("dpkg-reconfigure gossipd")

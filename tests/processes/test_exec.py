@@ -75,7 +75,7 @@ def test_a_member_that_can_be_neither_followed_nor_cancelled_is_named(lab, ctl, 
     words = ["exec", f"--rpc-socket={lb.socket}", "--node=web1", "-f", "--", f"echo begin; {UNTIL_GO}"]
     process = lab.spawn("ctl", [*GOSSIPCTL, *words])
     output = (lab.directory / "ctl.log").read_text
-    wait_until(lambda: "web1 has an earlier gossipd or a handler without signers" in output(), output)
+    wait_until(lambda: "web1 has a handler without signers" in output(), output)
     (lab.directory / "go").touch()
     assert process.wait(WAIT_S) == 0 and "web1: begin\n" in output()
     code, out, err = ctl("cancel", "0" * 16)

@@ -51,9 +51,7 @@ MEMBERS = {
 HOSTS = {name: f"fd47::{number}" if name == "six" else f"10.47.0.{number}" for number, name in enumerate(MEMBERS, 100)}
 WEB = {f"{HOSTS['web_1']} 8080", f"{HOSTS['six']} 80", f"{HOSTS['upper']} 8080"}
 """Where the service web is up."""
-ROLE_WEB = {f"{HOSTS['web_1']} 8080", f"{HOSTS['six']} 80", f"{HOSTS['localhost']} 80"}
 """Where the members with role=web and a possible port are reached."""
-WEB_WITH_PORT_TAGS = {f"{HOSTS['web_1']} 8080", f"{HOSTS['six']} 80", f"{HOSTS['upper']} 80"}
 """The members of WEB, each with the port from its tag `port`."""
 OWN = {"both": ("10.47.0.2", "fd47::2"), "ipv4": ("10.47.0.3",), "ipv6": ("fd47::4",)}
 """The addresses of the machines that use the recipes."""
@@ -374,25 +372,6 @@ def test_a_file_that_nginx_refuses_is_rolled_back_although_the_reload_succeeds(m
 
 
 # Copies of the recipes that select role=web
-
-
-@pytest.mark.parametrize("program", ["haproxy", "nginx"])
-@pytest.mark.parametrize(
-    ("copied", "servers"),
-    [(["toml", "j2"], ROLE_WEB), (["toml"], ROLE_WEB), (["j2"], WEB_WITH_PORT_TAGS)],
-    ids=["both", "handler", "template"],
-)
-def test_earlier_copies_work_alone_and_with_the_other_file_of_today(cluster, machine, program, copied, servers):
-    for suffix in copied:
-        shutil.copy(ROLE_RECIPES / f"{program}.{suffix}", machine.file("/etc/gossipd"))
-    done = machine.attempt(handler_of(machine, program))
-    assert done.returncode == 0, done.stderr
-    is_checked = program == "haproxy" and "toml" in copied
-    assert re.findall(r"(\S+) is left out", done.stderr) == (["below", "beyond"] if is_checked else [])
-    if program == "nginx":
-        use_upstream(machine)
-    machine.run(f"systemctl start {program}")
-    wait_until_balanced(cluster, machine, OWN["both"][:1], servers)
 
 
 @pytest.mark.parametrize(("program", "path"), [("haproxy", HAPROXY_CFG), ("nginx", MEMBERS_CONF)])

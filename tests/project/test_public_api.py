@@ -1,4 +1,4 @@
-"""The Python API of docs/compatibility.md still has everything that the last release had."""
+"""The Python API of docs/compatibility.md changes only on purpose."""
 
 from __future__ import annotations
 
@@ -32,8 +32,10 @@ def test_the_comparison_of_parameters(new, compatible):
 
 def test_every_released_name_exists_and_accepts_the_same_calls():
     current = describe()
-    assert sorted(RELEASED.keys() - current.keys()) == []
-    assert [name for name, old in RELEASED.items() if not accepts_the_same_calls(old, current[name])] == []
+    broken = [
+        name for name, old in RELEASED.items() if name not in current or not accepts_the_same_calls(old, current[name])
+    ]
+    assert broken == [], "add an upgrade step to the changelog, and run: python -m tests.support.public_api"
 
 
 def test_every_public_name_and_parameter_is_recorded():
@@ -58,7 +60,7 @@ def test_the_parts_that_a_node_hands_out_keep_their_names():
     for machine in (node.prober, node.gossiper, node.serf):
         machine.advance(now=0.0, out=[])
         assert machine.next_deadline() > 0.0
-    node.search.offer(source=AddressSource("joined"), addresses=[], now=0.0, out=[])
+    node.rejoiner.offer(source=AddressSource("joined"), addresses=[], now=0.0, out=[])
     assert node.invitations.make(uses=1, ttl_s=60, now=0.0).id == 1
     assert callable(node.guard.report)
     decoder = node.stream_decoder(dialled=False)

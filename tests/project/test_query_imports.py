@@ -5,13 +5,9 @@ from __future__ import annotations
 import subprocess
 import sys
 from importlib import import_module
-from types import SimpleNamespace
 
 import pytest
 
-from gossipd.ctl.cli.arguments import parse
-from gossipd.ctl.commands.query.options import QueryOptions
-from gossipd.ctl.commands.query.resume import StoppedRun
 from tests.project.test_layers import MODULES, imports_in_functions
 from tests.support.paths import ROOT
 from tests.support.slow import first_is_quick
@@ -55,32 +51,5 @@ def test_whatever_a_query_may_import_later_is_loaded_before_it_is_sent(entry, vi
     ] == []
 
 
-@pytest.mark.parametrize(
-    ("module", "names"),
-    [
-        ("gossipd.client.operations.outputs", "Fetcher FAILURES_MAX_S HELD_BYTES_MAX KEPT_BYTES_MAX MIB"),
-        ("gossipd.client.serf_errors", "is_rejection is_unsupported_command"),
-        ("gossipd.ctl.text.wrapping", "wrap"),
-        (f"{QUERY}.resume", "StoppedRun"),
-        (f"{QUERY}.signing_advice", "signing_failure"),
-    ],
-)
-def test_the_gossipctl_of_20261227132710_finds_what_it_imports_after_it_has_upgraded_itself(module, names):
-    assert set(names.split()) <= set(dir(import_module(module)))
-
-
-@pytest.mark.parametrize(
-    ("module", "name"), [("model.shared_tags", "find_shared_tags"), ("ctl.service_failure", "service_failure")]
-)
-def test_members_watch_and_status_wait_of_0_2_find_what_they_import_after_an_upgrade(module, name):
-    assert callable(getattr(import_module(f"gossipd.{module}"), name))
-
-
-def test_a_stopped_run_is_explained_with_only_what_the_summary_of_20261227132710_has(capsys, monkeypatch):
-    monkeypatch.setattr("syslog.syslog", lambda priority, text: None)
-    empty = "acked answered done no_result no_handler unsupported unknown no_ack not_alive not_asked missed not_back"
-    summary = SimpleNamespace(**{name: [] for name in empty.split()}, failed=["web1"], is_wait_over=False)
-    summary.unsuccessful = lambda require_handler: ["web1"]
-    arguments = parse(["query", "--batch=1", "deploy"])
-    StoppedRun(arguments, QueryOptions(arguments), summary).report(None, {"web1"})
-    assert "To resume: gossipctl query --batch 1 --node=web1 -- deploy" in capsys.readouterr().err
+def test_status_wait_of_0_4_finds_what_it_imports_after_an_upgrade():
+    assert callable(import_module("gossipd.ctl.service_failure").service_failure)

@@ -54,7 +54,7 @@ class Cluster:
         self.script: Callable[[str], None] = lambda name: None  # called with the name of each member that runs it
         self.announcements: list[float] = []
         self.other_runs: list[dict[str, Any]] = []
-        self.is_earlier_version = False
+        self.runs_serf = False
         self.daemon_starts = 1
         self.daemon_is_up = True
         self._events: list[tuple[float, Callable[[], object]]] = []
@@ -130,22 +130,22 @@ class ClusterClient:
         if self._daemon_start != self._cluster.daemon_starts:
             raise ConnectionLost("the daemon closed the connection")
 
-    def _require_this_version(self) -> None:
+    def _require_gossipd(self) -> None:
         self.greet()
-        if self._cluster.is_earlier_version:
+        if self._cluster.runs_serf:
             self.close()
-            raise ClientError("earlier versions of gossipd do not support this")
+            raise ClientError("Serf does not support this")
 
     def stats(self) -> dict[str, dict[str, str]]:
         self.greet()
         return {"agent": {"name": "lb"}, "serf": {"cluster": "shop"}, "gossipd": {}}
 
     def outputs(self, answers: list[object]) -> list[object]:
-        self._require_this_version()
+        self._require_gossipd()
         return []
 
     def announce_rolling_run(self, name: str, label: str) -> list[RollingRun]:
-        self._require_this_version()
+        self._require_gossipd()
         self._cluster.announcements.append(self._cluster.now)
         return [RollingRun(run) for run in self._cluster.other_runs]
 

@@ -9,6 +9,7 @@ from gossipd.client.blocking import Health, Member
 from gossipd.ctl.commands.web.cluster import Cluster
 from gossipd.ctl.commands.web.history import History
 from gossipd.ctl.commands.web.sources import Change, Reading
+from tests.unit.client.troubles import trouble_record
 
 NOW = 1_781_092_800.0  # 2026-06-10 12:00 UTC
 LONG_AGO = -3 * 86400.0
@@ -32,7 +33,7 @@ def member(name: str, status: str = "alive", since: float | None = LONG_AGO, **r
 
 def trouble(cause: str, *members: str, since: float = -60.0, reason: str = "why", **record: Any) -> dict[str, Any]:
     """Return the RPC record of a trouble."""
-    return {"Cause": cause, "Members": list(members), "Since": NOW + since, "Reason": reason, "Advice": "", **record}
+    return trouble_record(cause, members) | {"Since": NOW + since, "Reason": reason, "PluralReason": reason, **record}
 
 
 def change(time: float, kind: str, *names: str, reason: str | None = None) -> Change:
@@ -50,6 +51,11 @@ def reading(
         "Members": sum(one.status != "left" for one in listed),
         "Failed": [one.name for one in listed if one.status == "failed"],
         "Troubles": list(troubles),
+        "Left": {},
+        "CanCheck": True,
+        "Silences": [],
+        "Secondhand": [],
+        "Jobs": [],
     }
     return Reading(NOW + at, Health(health), listed)
 

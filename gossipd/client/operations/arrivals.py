@@ -10,7 +10,6 @@ class Omission:
 
     TOO_LONG = "too long"  # the output was longer than a member keeps
     CUT_BY_MEMBER = "cut by member"  # the member has kept less than that
-    EARLIER_VERSION = "earlier version"  # the member or the daemon cannot offer outputs for fetching
     NO_ROOM = "no room"  # the receiver holds too much output already
     FETCH_FAILED = "fetch failed"
     GAVE_UP = "gave up"  # too much time had been spent on other fetches that failed

@@ -6,28 +6,25 @@ There are three steps, so that a caller can resolve names and show the selection
     selection = select_by_age(view, 3600)        # or select_by_name(view, names)
     outcome = forget_members(connect, selection)
 
-An earlier daemon closes the connection on a command that it does not know, and serves one request on each connection
-at a time. The steps therefore take a function that connects to the daemon instead of a client.
+Serf's agent closes the connection on a command that it does not know, so the steps take a function that connects.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from time import time
 
 from gossipd.base.text import to_bytes
-from gossipd.client.blocking import Client, ClientError, ConnectionLost, TimedOut, start_forget
+from gossipd.client.blocking import Client, ClientError, ConnectionLost, TimedOut
 from gossipd.client.calls import FORGET_NAMES_MAX, Unsupported
 from gossipd.client.records import Forgotten, Member, Trouble
-from gossipd.client.serf_errors import is_member_alive, is_member_unknown
 from gossipd.errors import GossipdError
 from gossipd.model.health.troubles import TroubleCause
 from gossipd.model.members.failure_reasons import shows_daemon_ended
 
 BATCH_BYTES_MAX = 64_000  # the names in one batch; with longer ones, a request could take minutes
-SINGLE_REQUESTS_AT_ONCE = 32  # the names in one batch for an earlier daemon, which needs a request for each
 CUT_OFF_MARGIN_S = 120.0  # a member that failed this shortly before contact with all was lost may still be running
 
 _DEPARTED = ("failed", "left")
@@ -39,9 +36,8 @@ class View:
     """What the daemon knows before anything is changed."""
 
     members: dict[str, Member]
-    failed_s: dict[str, float | None]  # for how long each failed or missing member has been so, if that is known
+    failed_s: dict[str, float]  # for how long each failed or missing member has been so; empty with Serf's agent
     isolated_s: float | None  # for how long the daemon has reported that it is isolated, if it does
-    forgets_many: bool  # False for Serf's agent and for earlier versions of gossipd
 
     @property
     def names(self) -> set[str]:
@@ -54,9 +50,7 @@ class Selection:
     """The members that may be forgotten, and those that a selection by age has to keep unless they are named."""
 
     names: list[str]
-    forgets_many: bool  # as in View
     maybe_running: list[str] = field(default_factory=list)  # it may be this node that is cut off from them
-    undated: list[str] = field(default_factory=list)  # an earlier daemon does not say since when they are missing
 
 
 @dataclass(slots=True)
@@ -118,15 +112,8 @@ def read_view(connect: Callable[[], Client]) -> View:
     with connect() as client:
         members = {member.name: member for member in client.members(unlisted=True)}
         with suppress(Unsupported):
-            return View(members, {**client.failure_ages()}, isolated_s, forgets_many=True)
-    failed_s: dict[str, float | None] = {
-        name: None for trouble in troubles if trouble.cause == TroubleCause.MISSING for name in trouble.members
-    }
-    with connect() as client:
-        for member in client.members():
-            if member.status == "failed":
-                failed_s[member.name] = None if member.since is None else now - member.since
-    return View(members, failed_s, isolated_s, forgets_many=False)
+            return View(members, client.failure_ages(), isolated_s)
+    return View(members, {}, isolated_s)
 
 
 def select_by_name(view: View, names: Collection[str]) -> Selection:
@@ -134,7 +121,7 @@ def select_by_name(view: View, names: Collection[str]) -> Selection:
     _require_known(view, names)
     if up := [name for name in names if name in view.members and view.members[name].status not in _DEPARTED]:
         raise MembersAlive(up)
-    return Selection(sorted(set(names)), view.forgets_many)
+    return Selection(sorted(set(names)))
 
 
 def select_by_age(view: View, failed_for_s: float, among: Collection[str] | None = None) -> Selection:
@@ -145,13 +132,12 @@ def select_by_age(view: View, failed_for_s: float, among: Collection[str] | None
     _require_known(view, among or ())
     if any(member.since is None for member in view.members.values()):
         raise FailureTimesUnavailable
-    considered = view.failed_s.keys() if among is None else view.failed_s.keys() & among
-    ages_s = {name: age_s for name in considered if (age_s := view.failed_s[name]) is not None}
+    ages_s = view.failed_s
     selected = {name for name, age_s in ages_s.items() if age_s >= failed_for_s}
-    maybe_running = selected & _maybe_running(view, ages_s) if among is None else set()
-    return Selection(
-        sorted(selected - maybe_running), view.forgets_many, sorted(maybe_running), sorted(considered - ages_s.keys())
-    )
+    if among is not None:
+        return Selection(sorted(selected.intersection(among)))
+    maybe_running = selected & _maybe_running(view, ages_s)
+    return Selection(sorted(selected - maybe_running), sorted(maybe_running))
 
 
 def _require_known(view: View, names: Collection[str]) -> None:
@@ -188,11 +174,9 @@ def forget_members(
     therefore tells the fate of each member after an error or an interrupt.
     """
     outcome = ForgetResult(remaining=set(selection.names))
-    forget_batch = _forget_together if selection.forgets_many else _forget_singly
-    names_max = FORGET_NAMES_MAX if selection.forgets_many else SINGLE_REQUESTS_AT_ONCE
-    for batch in _split_into_batches(selection.names, names_max):
+    for batch in _split_into_batches(selection.names, FORGET_NAMES_MAX):
         try:
-            forget_batch(connect, batch, outcome)
+            _forget_together(connect, batch, outcome)
         finally:
             on_progress(outcome)
     return outcome
@@ -224,36 +208,3 @@ def _forget_together(connect: Callable[[], Client], names: list[str], outcome: F
     outcome.move(reply.alive, outcome.alive)
     outcome.move(set(names) - outcome.alive, outcome.forgotten)
     outcome.add_nodes(reply)
-
-
-def _forget_singly(connect: Callable[[], Client], names: list[str], outcome: ForgetResult) -> None:
-    """Forget the members through an earlier daemon.
-
-    All requests are sent before the first reply is read, because a silent node delays each of them by several seconds.
-    """
-    errors = []
-    with ExitStack() as clients:
-        requests = []
-        for name in names:
-            try:
-                client = clients.enter_context(connect())
-                outcome.move([name], outcome.uncertain)
-                requests.append((name, client, start_forget(client, name)))
-            except ClientError as error:  # the replies to the requests so far still count
-                errors.append(error)
-                break
-        for name, client, wait_for_reply in requests:
-            try:
-                outcome.add_nodes(wait_for_reply())
-                outcome.move([name], outcome.forgotten)
-            except ClientError as error:
-                if is_member_alive(error, name):
-                    outcome.move([name], outcome.alive)
-                elif is_member_unknown(error, name):  # another client has forgotten it meanwhile
-                    outcome.move([name], outcome.forgotten)
-                else:
-                    outcome.move([name], outcome.uncertain if isinstance(error, _NO_REPLY) else outcome.remaining)
-                    errors.append(error)
-            client.close()
-    if errors:
-        raise errors[0]

@@ -1,8 +1,7 @@
 """Asks the daemon for the cluster's health, repeatedly if there is a reason to wait.
 
 Each attempt uses a new connection, so that it does not matter if the daemon starts or restarts in between. It first
-asks for `health`, which is immediate, and then for `check`, which tests the paths to other members. The first reply
-shows whether the daemon knows `check`: an earlier version would log it as an error and close the connection. A cluster
+asks for `health`, which is immediate, and then for `check`, which tests the paths to other members. A cluster
 counts as healthy only if the tests have finished in the same attempt.
 """
 
@@ -52,7 +51,7 @@ class HealthReport(NamedTuple):
 
     @property
     def services_down(self) -> set[str]:
-        """The services of which no instance is up. An earlier daemon does not name them."""
+        """The services of which no instance is up."""
         return {name for one in self.health.troubles if one.cause == TroubleCause.OUTAGE for name in one.services}
 
     @property
@@ -168,8 +167,8 @@ class _Attempts:
         """Connect to the daemon and return its report. Raises ClientError."""
         with self.connect(self._request_timeout_s()) as client:
             health = client.health()
-            report = self._report(client, health, is_tested=not health.can_check)
-            if report.is_tested or (not self.is_acceptable(report) and monotonic() < self.next_test_at):
+            report = self._report(client, health, is_tested=False)
+            if not self.is_acceptable(report) and monotonic() < self.next_test_at:
                 return report
             client.timeout_s = self._request_timeout_s() + self.test_extra_s
             try:

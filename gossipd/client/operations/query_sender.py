@@ -188,7 +188,7 @@ class QuerySender:
                 self._deliver(arrival)
                 raise
         elif answer.left_out:
-            arrival.omission = Omission.EARLIER_VERSION
+            arrival.omission = Omission.CUT_BY_MEMBER
         if self._fetcher is None:
             self._deliver(arrival)
         else:

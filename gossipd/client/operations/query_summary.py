@@ -26,7 +26,7 @@ class QuerySummary:
         self.failed: list[str] = []
         self.no_result: list[str] = []  # its handlers were still running at the end, or its machine went down
         self.no_handler: list[str] = []
-        self.unsupported: list[str] = []  # ran nothing, because its version cannot receive large or signed queries
+        self.unsupported: list[str] = []  # ran nothing, because Serf cannot receive large or signed queries
         self.unknown: list[str] = []  # acknowledged and reported nothing else, as members that run Serf do
         self.no_ack: list[str] | None = []  # None if it is unknown which members should have acknowledged
         self.not_alive: list[str] = []

@@ -16,7 +16,6 @@ class RollingConnection:
         self._sender = sender
         self._observer = observer
         self._is_first_announcement = True
-        self._skips_announcement = False
         sender.on_reconnect = self._announce
 
     def open(self) -> None:
@@ -38,20 +37,12 @@ class RollingConnection:
         return self._sender.client
 
     def _announce(self, client: Client) -> None:
-        """Announce the run on `client`. Raises ConnectionLost if the caller must go on with another connection."""
+        """Announce the run on `client`. Raises ClientError."""
         # Serf's agent would log the request as an error.
-        if not DaemonState(client.stats()).is_gossipd or self._skips_announcement:
-            self._skips_announcement = False
+        if not DaemonState(client.stats()).is_gossipd:
             return
         name = self._sender.request.name
-        try:
-            others = client.announce_rolling_run(name, invoking_user())
-        except ClientError as error:
-            # An earlier daemon closes the connection after a request that it does not know, so the next connection
-            # does without it. The one after that may be to a daemon that this run has upgraded.
-            self._skips_announcement = True
-            client.close()
-            raise ConnectionLost(str(error)) from None
+        others = client.announce_rolling_run(name, invoking_user())
         if self._is_first_announcement and others:
             self._observer.on_other_runs(name, others)
         self._is_first_announcement = False

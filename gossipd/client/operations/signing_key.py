@@ -1,7 +1,6 @@
 """Selects the SSH key with which a query is signed, and finds its certificates in the agent and in files.
 
-Earlier members look only at the selected identity. The others also try the alternatives
-(model/signatures/ssh_signatures.py).
+Members try the selected identity first, and then the alternatives (model/signatures/ssh_signatures.py).
 """
 
 from __future__ import annotations
@@ -230,7 +229,7 @@ def _ask_agent(observer: Observer) -> Agent:
 
 
 def _preference(key: AgentKey) -> tuple[int, ...]:
-    """Sort plain keys first, as earlier versions refuse certificates, and a renewed certificate before the old one."""
+    """Sort plain keys first, which do not expire, and a renewed certificate before the old one."""
     if not key.certificate:
         return ()
     return key.has_expired, key.is_hopeless, -key.certificate.valid_after, -key.certificate.serial

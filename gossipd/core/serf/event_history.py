@@ -4,7 +4,7 @@ A Lamport time cannot decide that alone: a member that was stopped or cut off gi
 long passed. So the latest events are remembered one by one, also across restarts, and gossipd sends each event's age
 in push/pulls. Ages need no agreement between wall clocks. A delay on the way only makes an event look newer.
 
-Serf and earlier versions of gossipd send no ages. Their events are judged by the Lamport time at this node's join.
+Serf's agents send no ages. Their events are judged by the Lamport time at this node's join.
 """
 
 from __future__ import annotations

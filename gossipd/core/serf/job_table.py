@@ -109,7 +109,6 @@ def succeeded(result: Result) -> JobState:
 class _Entry(NamedTuple):
     state: JobState
     merged_at: float
-    changed_at: float
 
 
 class JobTable:
@@ -129,11 +128,8 @@ class JobTable:
     def get(self, name: str, now: float) -> JobState:
         if name not in self._entries:
             return JobState()
-        state, merged_at, _ = self._entries[name]
+        state, merged_at = self._entries[name]
         return state.with_waited(state.wait.waited_s + now - merged_at) if state.setup.is_active else state
-
-    def changed_at(self, name: str) -> float:
-        return self._entries[name].changed_at if name in self._entries else -inf
 
     def merge(self, name: str, news: JobState, now: float) -> bool:
         """Add what another copy knows, and return True if that is more than a longer wait."""
@@ -145,7 +141,7 @@ class JobTable:
         known = self.get(name, now)
         state = JobState._make(map(max, known, news))
         is_change = state.with_waited(0) != known.with_waited(0)
-        self._entries[name] = _Entry(state, now, now if is_change else self.changed_at(name))
+        self._entries[name] = _Entry(state, now)
         if is_change:
             self._announce(name)
         return is_change

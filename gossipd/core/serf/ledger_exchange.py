@@ -1,6 +1,6 @@
 """Exchanges the ledger of a handler with another member that has the same handler.
 
-Both directions are further keys in the `Check` of a TCP ping and its ack. Serf and earlier versions ignore them.
+Both directions are further keys in the `Check` of a TCP ping and its ack. Serf ignores them.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Tells all members what only this one has done, such as sending an alert, so that each has it in its history.
 
-An entry travels in Serf's ping query, under the extra key "Log". Serf's agents and earlier versions of gossipd only
-pass it on. A member that is down at the time does not get it later. Changes of the job table travel in the same way.
+An entry travels in Serf's ping query, under the extra key "Log". Serf's agents only pass it on. A member that is down
+at the time does not get it later. Changes of the job table travel in the same way.
 """
 
 from __future__ import annotations

@@ -51,25 +51,17 @@ def run(arguments: Arguments) -> int:
     elif not words:
         raise UsageError("forget needs NAME or --failed-for DURATION")
     is_single = len(words) == 1 and failed_for_s is None and not arguments.flag("dry_run")
-    # An earlier daemon would log errors for the requests of `read_view`, which only a missing member needs.
-    if is_single and _is_listed(words[0], arguments):
-        return _forget_one(words[0], arguments)
     view = read_view(partial(connect, arguments))
     if is_single and words[0] in view.names:
         return _forget_one(words[0], arguments)
     names = _read_names(words, view.names)
-    if is_single and view.forgets_many and not is_range(words[0]) and not view.names.issuperset(names):
+    if is_single and not is_range(words[0]) and not view.names.issuperset(names):
         try:  # The daemon may still search for a member that it has reaped.
             return _forget_one(words[0], arguments)
         except ClientError as error:
             if not is_member_unknown(error, words[0]):
                 raise
     return _forget_selection(_select(view, names, failed_for_s), failed_for_s, arguments)
-
-
-def _is_listed(name: str, arguments: Arguments) -> bool:
-    with connect(arguments) as client:
-        return any(member.name == name for member in client.members(unlisted=True))
 
 
 def _forget_one(name: str, arguments: Arguments) -> int:
@@ -105,7 +97,6 @@ def _select(view: View, names: list[str], failed_for_s: float | None) -> Selecti
         raise CommandFailed(
             Exit.ERROR, "Serf's agent does not say when members failed: use --failed-for on a member that runs gossipd"
         ) from None
-    _warn_about(selection.undated, "this daemon does not say since when these members are missing, so name them")
     if selection.maybe_running and not selection.names:
         kept = names_in_sentence(selection.maybe_running)
         raise CommandFailed(Exit.ERROR, f"nothing was forgotten: {CUT_OFF}: {kept}")
@@ -165,8 +156,8 @@ def _forget_selection(selection: Selection, failed_for_s: float | None, argument
         raise
     _show_outcome(outcome, failed_for_s, arguments)
     _warn_of_gaps(outcome, selection)
-    # An earlier daemon cannot verify Serf's agents, and a member that has returned no longer matches --failed-for.
-    is_unverified = outcome.silent or (outcome.unconfirmed and selection.forgets_many)
+    # A member that has returned no longer matches --failed-for.
+    is_unverified = outcome.silent or outcome.unconfirmed
     is_any_kept = selection.maybe_running or (outcome.alive and failed_for_s is None)
     return Exit.PARTIAL if is_unverified or is_any_kept else Exit.OK
 

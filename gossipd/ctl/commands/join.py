@@ -46,7 +46,7 @@ def run(arguments: Arguments) -> int:
         if count < len(addresses):
             warn(f"{len(addresses) - count} of {len(addresses)} addresses could not be contacted")
             return Exit.PARTIAL
-        # The join may have reached only this node. Serf's agent and earlier versions of gossipd allow that.
+        # The join may have reached only this node. Serf's agent allows that.
         if len(client.members(status="alive")) < 2:
             warn("no other member is alive yet: if you gave this machine's own address, join another machine")
     return Exit.OK

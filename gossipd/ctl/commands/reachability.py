@@ -30,7 +30,7 @@ SEE_ALL = advise("to see everything, run:", command("gossipctl status --all"))
 SPARE_ROWS = 7  # the rows of a terminal that are needed for the heading, the warnings and the prompt
 SLOWEST_MAX = 5  # how many members the summary shows with their times
 SILENT_LINES_MAX = 5  # how many lines of the summary the members that did not reply may fill
-CANNOT_TEST = "Serf's agent and earlier versions of gossipd cannot test a single member; to ping all members, run:"
+CANNOT_TEST = "Serf's agent cannot test a single member; to ping all members, run:"
 
 
 def run(arguments: Arguments) -> int:
@@ -67,7 +67,7 @@ def _test_member(arguments: Arguments, name: str) -> int:
 def _require_testable(client: Client, name: str, arguments: Arguments) -> None:
     """Raise CommandFailed unless the daemon can test paths, and `name` is another member that has not left."""
     state = DaemonState(client.stats())
-    if not state.is_gossipd or not client.health().can_check:
+    if not state.is_gossipd:
         raise CommandFailed(Exit.ERROR, CANNOT_TEST, "gossipctl reachability")
     if name == state.name:
         raise CommandFailed(Exit.NO_MATCH, f"{name!r} is this node; to test it, run the command on another member")

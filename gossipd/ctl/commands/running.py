@@ -15,7 +15,7 @@ from gossipd.ctl.text.columns import KEEP, TEXT, WHOLE
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import Exit, fit_prose, json_text, warn
 from gossipd.ctl.text.tables import table
-from gossipd.model.commands.command_list import CANNOT_LIST, LIST_PAYLOAD, RunningCommand, decode_list
+from gossipd.model.commands.command_list import LIST_PAYLOAD, RunningCommand, decode_list
 from gossipd.model.commands.handlers import EXEC_QUERY
 from gossipd.model.ranges import fold, name_order
 
@@ -50,7 +50,7 @@ class RunningView(View):
         elif answer.failed:
             self._errors[answer.node] = to_text(answer.payload or b"").strip() or describe_failure(answer)
         else:
-            self._errors[answer.node] = "its list is incomplete" if answer.left_out else to_text(CANNOT_LIST)
+            self._errors[answer.node] = "its list is incomplete" if answer.left_out else "its handler has no signers"
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
         unknown = self._unknown_members(summary)
@@ -78,7 +78,7 @@ class RunningView(View):
         """Return the reason for each selected member without a list. A command can outlive its daemon and handler."""
         reasons = {
             **dict.fromkeys([*summary.acked, *summary.unsuccessful(True)], "it has not responded"),
-            **dict.fromkeys(summary.unsupported, "it runs Serf or an earlier gossipd"),
+            **dict.fromkeys(summary.unsupported, "it runs Serf"),
             **dict.fromkeys(summary.no_handler, "it has no handler for query:exec"),
             **dict.fromkeys(summary.not_alive, "it is not alive"),
             **self._errors,

@@ -79,7 +79,7 @@ def _add(arguments: Arguments) -> int:
     if len(to_bytes(reason)) > REASON_BYTES_MAX:
         raise UsageError(f"option --reason: the text is longer than {REASON_BYTES_MAX} bytes")
     with connect(arguments) as client:
-        client.silences()  # An earlier daemon is reported before any mistake in the names.
+        client.silences()  # Serf's agent is reported before any mistake in the names.
         _validate_names(client, member, service, arguments)
         with Progress(lambda: WAITING):
             change = client.add_silence(
@@ -89,7 +89,7 @@ def _add(arguments: Arguments) -> int:
     text = f"added silence {printable(silence.id)} for {describe_scope(silence)} until {describe_end(silence, time())}"
     code = _report(arguments, change, text, "may still send these alerts")
     if change.unsupported:
-        warn(f"Serf and earlier versions of gossipd ignore silences: {names_in_sentence(change.unsupported)}")
+        warn(f"Serf's agents ignore silences: {names_in_sentence(change.unsupported)}")
         return Exit.PARTIAL
     return code
 

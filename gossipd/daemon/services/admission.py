@@ -83,7 +83,7 @@ def _shared_part(service: Service) -> object:
 
 
 def _has_room(config: Config, tags: Mapping[str, str], visible: set[str]) -> bool:
-    """Return True if the services fit, and version 0.2 still sees the `visible` ones."""
+    """Return True if the services fit, and Serf's agents still see the `visible` ones."""
     protocol = config.serf_config().protocol
     if protocol < TAGS_SINCE or len(config.labels_blob()) > LABELS_BYTES_MAX:
         return False

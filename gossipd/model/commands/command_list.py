@@ -8,9 +8,8 @@ from typing import NamedTuple
 from gossipd.model.commands.handlers import is_run_id
 from gossipd.model.json_values import JSON_ERRORS, read_text
 
-CANNOT_LIST = b"it runs an earlier gossipd, or its handler has no signers"
-LIST_PAYLOAD = b"# gossipctl running\necho '%b'\n" % CANNOT_LIST
-"""A member that does not recognize this payload of the query exec runs it as a script."""
+LIST_PAYLOAD = b"# gossipctl running\necho 'it runs an earlier gossipd, or its handler has no signers'\n"
+"""A handler without signers runs this as a script. Members compare all of its bytes, so its text must not change."""
 LISTED_CHARACTERS_MAX = 200  # of a command or a signer
 
 _HEADING = b"running commands:"  # Without this, a script that prints nothing would look like an idle member.

@@ -4,9 +4,8 @@ A handler for exec gives its payload to a shell, which ignores a #! line and has
 that needs either is therefore wrapped in POSIX shell code, which works with the handlers and daemons of every version.
 Any other script is sent as it is.
 
-Earlier versions log the first 200 characters of a payload. The wrapper therefore begins with the script, and has more
-than 200 characters of its own before the input. It stores both completely before the script starts, because
-`cat >FILE` would take a part of its input for the whole.
+The wrapper stores the script and its input completely before the script starts, because `cat >FILE` would take a part
+of its input for the whole.
 """
 
 from __future__ import annotations
@@ -25,6 +24,7 @@ LOGGED_COMMAND_BYTES_MAX = 3000  # after quoting; with the other fields, this fi
 
 _BYTE_ORDER_MARKS = {b"\xef\xbb\xbf": "UTF-8", b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16"}
 _CANCEL_START = b"# gossipctl cancel "
+# Members compare all of these bytes, so a change would break `cancel` between versions.
 _CANCEL_END = b"\necho 'cannot cancel: this member has an earlier gossipd, or a handler without signers'; exit 1\n"
 # $1 is the script, and $2 a private directory. /dev/shm has room even if the disks are full. $3 has the options
 # -e and -u of the handler's shell, which also apply to a shell that is given none of its own.
@@ -109,11 +109,7 @@ def compose_payload(script: bytes, input_data: bytes | None) -> bytes:
 
 
 def compose_with_argument(script: bytes, data: bytes) -> bytes:
-    """Return a payload that runs a POSIX shell script with `data` in $2, as base64. It needs no temporary file.
-
-    Earlier versions do not recognize this wrapper, and log its start. So the script must be longer than that part.
-    """
-    assert len(script) > LOGGED_COMMAND_BYTES_MAX
+    """Return a payload that runs a POSIX shell script with `data` in $2, as base64. It needs no temporary file."""
     return to_bytes(_wrap_argument(to_text(script), encodebytes(data).decode()))
 
 

@@ -1,8 +1,8 @@
 """The format in which a client asks for the output of a command that is still running.
 
 The request has the form of a reference to a blob (core/serf/blobs/references.py), so it is fetched in the same way and
-within the same limits, and an earlier version simply replies that it has no such blob. In place of the hash, it has a
-marker, the ID of the run and an offset in the output. The reply is a piece: its own offset, followed by the data.
+within the same limits. In place of the hash, it has a marker, the ID of the run and an offset in the output. The reply
+is a piece: its own offset, followed by the data.
 """
 
 from __future__ import annotations
@@ -11,7 +11,10 @@ from struct import Struct
 from typing import NamedTuple
 
 CANNOT_FOLLOW = "it runs an earlier gossipd, or its handler has no signers"
-"""The error for a member that does not offer the output of running commands. Clients stop asking such a member."""
+"""The error for a member that does not offer the output of running commands. Clients stop asking such a member.
+
+Those of version 0.4 compare the whole text. It is not displayed.
+"""
 
 _MARKER = b"running command\0"
 _REFERENCE = Struct("!I16s8sQ")

@@ -6,7 +6,7 @@ from enum import StrEnum
 
 LAST_RUN = "the last run of the job "
 NO_RESULT = "has no result, because gossipd or the machine stopped"
-"""Version 0.3 sends these two texts, so they are part of the protocol."""
+"""Members send and store these two texts, so they are part of the protocol."""
 
 
 class JobStatus(StrEnum):

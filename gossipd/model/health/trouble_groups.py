@@ -181,7 +181,7 @@ def _attach_outages(groups: list[TroubleGroup[T]], failed_at: Mapping[str, float
             continue  # Something else has taken the last instance away, such as a drain.
         causes = [failure_of[name] for name in sorted(group.members, key=lambda name: failed_at[name])]
         services = group.troubles[0].services
-        # An earlier daemon names no services, and a summary does not say which of its members had which service.
+        # A summary does not say which of its members had which service.
         if services and (len(services) == 1 or len(set(causes)) == 1):
             cause = remaining[causes[-1]]
             remaining[causes[-1]] = cause._replace(outages=[*cause.outages, *group.troubles])

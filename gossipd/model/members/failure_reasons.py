@@ -1,6 +1,6 @@
 """The sentences that say why a member failed, and how to recognize them.
 
-A dead message begins its `why` with one of these sentences, and other nodes, including those that run earlier versions,
+A dead message begins its `why` with one of these sentences, and other nodes, whatever their version,
 recognize the cause by it. The sentences are therefore part of the protocol and must not change.
 
 The core works with the enum in `core/swim/causes.py`. There is none here, because its import would slow down gossipctl.

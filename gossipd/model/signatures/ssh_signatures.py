@@ -2,7 +2,7 @@
 
 A signature names an *identity*, which is a plain key or a certificate, but does not cover it. It is therefore valid
 with every identity of the key that has made it. gossipd lists further ones, the *alternatives*, in the reserved field,
-which ssh-keygen and earlier members ignore. They grant nothing new, as anyone could put them in the first one's place.
+which ssh-keygen ignores. They grant nothing new, as anyone could put them in the first one's place.
 """
 
 from __future__ import annotations

@@ -25,7 +25,9 @@ from gossipd.core.commands import (
 from gossipd.core.events import MemberEvent, QueryEvent, UserEvent
 from gossipd.core.serf.blobs.references import reference_to
 from gossipd.core.serf.coordinates import Coordinate
+from gossipd.model.health.advice import advise
 from tests.support.paths import ROOT
+from tests.unit.client.troubles import trouble_record
 from tests.unit.ctl.daemon import keep_tags, running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
 
@@ -107,9 +109,7 @@ def test_an_event_a_query_keys_and_coordinates(run, daemon):
 
 
 def test_health_and_an_invitation(run, daemon):
-    daemon.backend.troubles = [
-        {"Cause": "crash", "Members": ["gamma"], "Since": 1.7e9, "Reason": "it does not run", "Advice": "start it"}
-    ]
+    daemon.backend.troubles = [trouble_record("crash", ["gamma"], 0, "it does not run", advise("start it"))]
     line = daemon.backend.invitations.made["Line"]
     assert run(EXAMPLES[2]).splitlines() == ["['gamma'] it does not run start it", line]
 

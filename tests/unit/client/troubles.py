@@ -28,12 +28,12 @@ def trouble_record(cause, members=(), ago_s=0, reason="", advice=(), *, plural="
         "PluralReason": plural or reason or cause,
         "AdviceParts": [{"Text": part.text, "Command": part.is_command} for part in advice],
         "AdviceMember": example,
+        "Planned": False,
+        "PublicReason": "",
+        "Place": "",
+        "Job": "",
+        "Unchecked": False,
     }
-
-
-def from_earlier_daemon(record):
-    """Return a trouble with only the keys that every version of the daemon sends."""
-    return {key: record[key] for key in ("Cause", "Members", "Since", "Reason", "Advice")}
 
 
 def outages(count):
@@ -43,9 +43,9 @@ def outages(count):
     return [trouble_record("outage", ["web1"], 9, f"{chunk[0]} is down", services=chunk) for chunk in chunks if chunk]
 
 
-def a_health(*records, failed=(), members=3, left=None, cluster="", can_check=True):
+def a_health(*records, failed=(), members=3, left=None, cluster=""):
     body = {"Cluster": cluster, "Node": "alpha", "Members": members, "Failed": list(failed), "Troubles": records}
-    return Health(body | {"Left": left or {}, "CanCheck": can_check})
+    return Health(body | {"Left": left or {}, "CanCheck": True, "Silences": [], "Secondhand": [], "Jobs": []})
 
 
 def a_report(*records, members_needed=0, **health):

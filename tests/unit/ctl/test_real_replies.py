@@ -1,7 +1,7 @@
 """gossipctl with the replies of real daemons, so that both sides must agree on each key.
 
-A command fails if a required key is missing. The client has defaults for keys that earlier daemons lack, so the tests
-also fail if the daemon sends a key that the client does not know.
+A command fails if a required key is missing. The tests also fail if the daemon sends a key that the client does not
+know.
 """
 
 from __future__ import annotations

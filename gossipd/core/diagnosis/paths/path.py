@@ -164,7 +164,7 @@ class Path:
     refused_at: float = -inf  # The last time that the UDP port was refused.
     send_error: str = ""  # The reason why a packet last could not leave this machine.
     send_error_at: float = -inf
-    report: PathReport | None = None  # Serf's agents and earlier versions send none.
+    report: PathReport | None = None  # Serf's agents send none.
     report_at: float = -inf
 
     finding: Result | None = None  # The first test that fails.

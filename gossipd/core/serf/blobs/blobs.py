@@ -3,7 +3,7 @@
 A node keeps such a *blob* in memory for a while, and sends a reference to it (see references.py). Another node fetches
 the blob over TCP when it is ready for it, so no node receives data that it has not asked for. The request is a user
 message with the byte FETCH and the reference. The reply is a user message with the blob, or an error message. Only
-nodes that have sent a reference are asked, so Serf's agents and earlier versions of gossipd never see such a request.
+nodes that have sent a reference are asked, so Serf's agents never see such a request.
 
 The output of a running command is fetched in the same way (model/commands/live_output.py), but the daemon supplies it.
 """

@@ -1,7 +1,7 @@
 """Fetches the bodies of received queries that are large or signed, and then passes these queries to the handlers.
 
-The *body* of a query is its payload and its signature. Gossip carries only a reference to it. To Serf's agents and to
-earlier versions of gossipd such a query looks like a ping, which they acknowledge and forward, and which runs nothing.
+The *body* of a query is its payload and its signature. Gossip carries only a reference to it. To Serf's agents, such a
+query looks like a ping, which they acknowledge and forward, and which runs nothing.
 
 **Pacing.** The sender estimates how long it needs to serve all recipients, and states that time in the query as its
 *spread*. Each recipient connects after a random part of it. If the sender or its network is slower than estimated, the

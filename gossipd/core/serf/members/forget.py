@@ -5,14 +5,13 @@
 1. The names are packed into a few **requests**, which are Serf's ping query with the extra key "Forget". A gossipd node
    removes the named members unless they are up in its own view, and responds which ones are. No prune is broadcast. The
    requests overlap, so a silent node costs one timeout in all.
-2. Serf's agents and earlier versions of gossipd only acknowledge the ping. This node **reads** their member lists by
+2. Serf's agents only acknowledge the ping. This node **reads** their member lists by
    TCP, sends each a prune for every departed member that it still lists, and reads the list again until none is left.
 3. This node removes the members last, so the command can be repeated if the daemon stops in between.
 
 A member that is up at any node is spared from then on. Nodes that miss all this catch up in a push/pull.
 
-`Forget` is `ForgetMany` with one name. Earlier versions of gossipd send a **prune request** for it instead, which is a
-ping query with a prune as its payload. This node responds to those, but sends none.
+`Forget` is `ForgetMany` with one name.
 """
 
 from __future__ import annotations
@@ -36,15 +35,13 @@ from gossipd.core.commands import (
 from gossipd.core.effects import Effect, Reply
 from gossipd.core.serf.members.packed_names import pack_names, unpack_names
 from gossipd.core.serf.members.roster import ALIVE, Roster
-from gossipd.core.serf.messages import PING, LeaveIntent, decode, decode_push_pull, encode_leave
+from gossipd.core.serf.messages import PING, LeaveIntent, decode_push_pull, encode_leave
 from gossipd.core.serf.queries.answers import ReceivedQuery
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.serf.shared import Component, SharedState
-from gossipd.core.serf.user_events import ReceiveMessage
 from gossipd.core.swim.table import SUSPECT, Member
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.messages import PushPull
-from gossipd.core.wire.reasons import BAD_TYPE
 from gossipd.errors import CommandError, WireError
 from gossipd.model.members.forget_errors import still_alive_error, unknown_member_error
 
@@ -80,7 +77,7 @@ READING_MAX_S = 20.0
 """The time for reading all lists. The nodes that are not confirmed by then are unconfirmed."""
 
 SINGLE_MAX_S = 13.0
-"""The time for a whole `Forget`, with its attempts and reads. Earlier clients wait only 15 s for the reply."""
+"""The time for a whole `Forget`, with its attempts and reads. Clients wait only 15 s for the reply."""
 
 REQUEST_SHARE_MAX = 0.75
 REQUEST_MIN_S = 1.0
@@ -141,16 +138,12 @@ class ListRead:
 
 
 class Forgetter(Component):
-    """Runs `Forget` and `ForgetMany` commands, and responds to the requests of other nodes.
+    """Runs `Forget` and `ForgetMany` commands, and responds to the requests of other nodes."""
 
-    `receive_message` handles the prune in a prune request as if it were a broadcast.
-    """
-
-    def __init__(self, shared: SharedState, roster: Roster, queries: Queries, receive_message: ReceiveMessage) -> None:
+    def __init__(self, shared: SharedState, roster: Roster, queries: Queries) -> None:
         super().__init__(shared)
         self._roster = roster
         self._queries = queries
-        self._receive_message = receive_message
         self._running: set[Forgetting] = set()  # Those that count towards COMMANDS_MAX.
         self._open_reads = 0
 
@@ -375,20 +368,6 @@ class Forgetter(Component):
         if received.query.source_node != self._local_name:
             self._remove(names, now, out)
         self._queries.responder.respond_internal(received, FORGOTTEN + up, now, out)
-
-    def on_prune_request(self, received: ReceivedQuery, now: float, out: list[Effect]) -> None:
-        """Apply the prune in a ping query's payload. Respond with FORGOTTEN, or with b"" if the member is listed.
-
-        A ping without a payload needs no response. Raise WireError if the payload is not a prune.
-        """
-        payload = received.query.payload
-        if not payload or received.reply_to is None:
-            return
-        prune = decode(payload)
-        if not isinstance(prune, LeaveIntent) or not prune.prune:
-            raise WireError(BAD_TYPE, "payload of a ping query is not a prune")
-        self._receive_message(payload, received.reply_to, now, out)
-        self._queries.responder.respond_internal(received, b"" if prune.node in self._table else FORGOTTEN, now, out)
 
     def _remove(self, names: list[str], now: float, out: list[Effect]) -> None:
         """Remove those of the named members that have departed, as a prune would."""

@@ -1,8 +1,8 @@
-"""Repeats the prunes that a peer with Serf or an earlier version of gossipd has missed.
+"""Repeats the prunes that a Serf agent has missed.
 
 A node that was partitioned while a member was forgotten still lists the member when it comes back. Its first push/pull
-with a node that has pruned the member reveals this, and that node broadcasts the prune again. Current versions read
-the prunes in the push/pull instead.
+with a node that has pruned the member reveals this, and that node broadcasts the prune again. gossipd reads the prunes
+in the push/pull instead.
 """
 
 from __future__ import annotations

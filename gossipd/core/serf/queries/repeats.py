@@ -1,8 +1,7 @@
 """Asks the members whose answers to one of this node's queries are missing again, directly.
 
 There are two kinds of requests. Both are ordinary queries with Serf's flag that forbids a rebroadcast. A gossipd node
-that has seen the original query repeats its answers (see answers.py). Serf's agents and earlier versions of gossipd
-never answer a query twice.
+that has seen the original query repeats its answers (see answers.py). Serf's agents never answer a query twice.
 
 * A **copy** is the query itself, with the time that remains as its timeout. A member that has missed the query handles
   it as usual. Copies go only to members from which nothing has arrived although the query asks for acks, and only while

@@ -1,9 +1,9 @@
 """Creates and ends silences on all members, and finds out which members have the change.
 
 The record travels in Serf's ping query, under the extra key "Silence". A node that has stored it responds. Serf's
-agents and earlier versions of gossipd only acknowledge the ping and pass it on. Every push/pull has all records, which
-is how the members that are down or new receive them. A member may also arrive through a node that lacks them, or
-return from a partition without any push/pull, so a few of the nodes that see it join start one with it.
+agents only acknowledge the ping and pass it on. Every push/pull has all records, which is how the members that are down
+or new receive them. A member may also arrive through a node that lacks them, or return from a partition without any
+push/pull, so a few of the nodes that see it join start one with it.
 """
 
 from __future__ import annotations

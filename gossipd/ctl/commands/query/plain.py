@@ -153,8 +153,8 @@ def _explain_members_that_ran_nothing(options: QueryOptions, summary: QuerySumma
     """Warn of the rows of the summary that look harmless, but mean that the command has not done its job."""
     if summary.unsupported:
         warn(
-            f"{clause(summary.unsupported, 'runs', 'run')} Serf or an earlier gossipd, and ran nothing: "
-            "those cannot receive a signed or large query"
+            f"{clause(summary.unsupported, 'runs', 'run')} Serf, and ran nothing: "
+            "its agent cannot receive a signed or large query"
         )
     if options.is_exec and summary.no_handler:
         warn(

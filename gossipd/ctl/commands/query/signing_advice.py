@@ -1,7 +1,4 @@
-"""Tells the user why a query cannot be signed and what to do about it, or which keys to try after a refusal.
-
-Like resume.py, this module may import only what the other modules had in gossipctl 0.1.20261227132710.
-"""
+"""Tells the user why a query cannot be signed and what to do about it, or which keys to try after a refusal."""
 
 from __future__ import annotations
 

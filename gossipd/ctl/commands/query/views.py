@@ -112,13 +112,7 @@ def describe_omission(arrival: Arrival) -> str:
         return ""
     return {
         Omission.TOO_LONG: f"a member keeps only the last {KEPT_BYTES_MAX // MIB} MiB of an output",
-        Omission.CUT_BY_MEMBER: (
-            "the member kept only the end, because it held too many other outputs or still runs an earlier "
-            "gossipd-handlers"
-        ),
-        Omission.EARLIER_VERSION: (
-            "an earlier version of gossipd, on the member or on this machine, passes on only the end"
-        ),
+        Omission.CUT_BY_MEMBER: "the member kept only the end, because it held too many other outputs",
         Omission.NO_ROOM: (
             f"this format holds at most {HELD_BYTES_MAX // MIB} MiB of output in all; use --output-dir or -o jsonl"
         ),

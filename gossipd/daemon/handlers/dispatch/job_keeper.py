@@ -18,7 +18,7 @@ import trio
 
 from gossipd.config.handlers import Handler
 from gossipd.core.job_troubles import dismissed, trouble_of
-from gossipd.core.serf.job_table import JOBS_MAX, SECONDS_MAX, JobState, Reset, Result, Setup, Start, Wait
+from gossipd.core.serf.job_table import JOBS_MAX, SECONDS_MAX, JobState, Reset, Result, Setup, Wait
 from gossipd.core.serf.tags import has_once_tag
 from gossipd.core.swim.table import Member
 from gossipd.core.wire.reasons import BAD_FIELD
@@ -152,13 +152,10 @@ class JobKeeper:
 
     def _note_unknown_run(self, name: str) -> None:
         """Record that a run has no result if this member should have it and does not, as after a reinstallation."""
-        start = self.state(name).start
-        if start.member == self._node.name and self.own_starts.get(name, 0) not in (None, start.order):
-            self.note_no_result(name, start)
-
-    def note_no_result(self, name: str, start: Start) -> None:
-        """Record that a run has no result, unless it or a later one has."""
-        if self.state(name)._replace(start=start).is_open:
+        state = self.state(name)
+        start = state.start
+        is_unknown = start.member == self._node.name and self.own_starts.get(name, 0) not in (None, start.order)
+        if is_unknown and state.is_open:
             self.put(name, JobState(failure=Result(start.order, int(self._wall_time()), start.member, NO_RESULT)))
 
     def state(self, name: str) -> JobState:

@@ -25,26 +25,11 @@ _SANDBOXED = tuple(f"{path}/" for paths in (HIDDEN | NOT_EXECUTABLE).values() fo
 _PATH_ASSIGNMENT = re.compile(r"(?m)^[^#\n]*?\bPATH=([^\s;]*)")
 _PLAIN_DIRECTORY = re.compile(r"/[\w./@%+,=-]*")
 _URL_LINE = re.compile(rb"(?mi)^[^#\n]*https?://\S")
-_EARLIER_MAIL_RECIPE = "PATH=$PATH:/usr/sbin\nsendmail -i -t <<END\n"
-_EARLIER_WEBHOOK_RECIPE = re.compile(
-    r"set -e\nurl=\$\(grep -o -m1 '[^']*' (/[\w./-]+)\)\nbody=\$\(jq .*\| curl ", re.DOTALL
-)
-
-
-def needs_of(handler: Handler) -> tuple[str, ...]:
-    """Return the handler's `needs`. Copies of the recipes that predate this key are recognized by their scripts."""
-    if handler.needs:
-        return handler.needs
-    if handler.script.startswith(_EARLIER_MAIL_RECIPE):
-        return ("sendmail",)
-    if match := _EARLIER_WEBHOOK_RECIPE.match(handler.script):
-        return ("curl", "jq", match[1])
-    return ()
 
 
 def unmet_needs(handler: Handler) -> list[str]:
     """Return a message for each program or file that the script needs and cannot use. None has a file's content."""
-    needs = needs_of(handler)
+    needs = handler.needs
     try:
         user = User(handler.user) if needs and handler.user else None
     except HandlerError:

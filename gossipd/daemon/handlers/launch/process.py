@@ -322,7 +322,7 @@ def _spawn(script: str, environment: Mapping[bytes, bytes], standard_fds: Sequen
     elif os.path.realpath("/bin/sh").endswith("/dash"):
         # This runs in the subreaper, which cannot stand in for its parent in /proc. In bash, PPID is read-only.
         script = f"PPID={os.getppid()}; {script}"
-    argv = [*prefix, "/bin/sh", "-c", script]
+    argv = [*map(os.fsencode, prefix), b"/bin/sh", b"-c", to_bytes(script)]
     actions = [(os.POSIX_SPAWN_DUP2, source, target) for target, source in enumerate(standard_fds)]
     return os.posix_spawn(
         argv[0], argv, environment, file_actions=actions, setpgroup=0, setsigmask=(), setsigdef=_RESET_SIGNALS

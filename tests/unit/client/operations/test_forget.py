@@ -1,10 +1,8 @@
-"""Selecting and forgetting members, through current and earlier daemons."""
+"""Selecting and forgetting members."""
 
 from __future__ import annotations
 
-from dataclasses import replace
 from functools import partial
-from threading import Event
 
 import pytest
 
@@ -16,7 +14,6 @@ from gossipd.client.blocking import (
     Member,
     TimedOut,
     Unreachable,
-    start_forget,
 )
 from gossipd.client.operations import forget
 from gossipd.client.operations.forget import (
@@ -31,12 +28,11 @@ from gossipd.client.operations.forget import (
     select_by_age,
     select_by_name,
 )
-from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome, ForgetOutcome
-from gossipd.daemon.rpc import commands
+from gossipd.core.commands import ForgetMany, ForgetManyOutcome
+from tests.unit.client.troubles import trouble_record
 from tests.unit.daemon.rpc.fakes import a_member
 
 HOUR_S = 3600.0
-WAIT_S = 20.0  # only prevents a hang
 
 
 @pytest.fixture
@@ -51,7 +47,7 @@ def a_view(statuses, failed_s, isolated_s=None, reasons=None, since=0.0):
         name: Member({"Name": name, "Status": status, "Since": since, "Reason": (reasons or {}).get(name)})
         for name, status in statuses.items()
     }
-    return View(members, failed_s, isolated_s, forgets_many=True)
+    return View(members, failed_s, isolated_s)
 
 
 VIEW = a_view(
@@ -77,45 +73,25 @@ def backend(daemon, monkeypatch):
 
 
 def a_trouble(cause, members, since):
-    return {"Cause": cause, "Members": members, "Since": since, "Reason": "", "Advice": ""}
+    return trouble_record(cause, members) | {"Since": since}
 
 
 def test_the_view_has_listed_unlisted_and_missing_members(connect, backend):
     view = read_view(connect)
     assert view.names == {"alpha", "beta", "web1", "lost", "old"}
-    assert (view.failed_s, view.isolated_s, view.forgets_many) == (backend.failure_ages, None, True)
+    assert (view.failed_s, view.isolated_s) == (backend.failure_ages, None)
 
 
-@pytest.mark.parametrize("unsupported", [[], ["failure-ages"]])
-def test_the_view_says_for_how_long_the_node_has_been_isolated(connect, backend, monkeypatch, unsupported):
-    for command in unsupported:
-        monkeypatch.delitem(commands.COMMANDS, command)
+def test_the_view_says_for_how_long_the_node_has_been_isolated(connect, backend):
     backend.troubles.append(a_trouble("isolated", [], backend.wall(470.0)))
     assert read_view(connect).isolated_s == 30.0
-
-
-def test_the_ages_of_an_earlier_daemon_come_from_its_members_and_troubles(connect, backend, monkeypatch):
-    monkeypatch.delitem(commands.COMMANDS, "failure-ages")
-    backend.troubles.append(a_trouble("missing", ["db1", "db2"], 0.0))
-    view = read_view(connect)
-    assert (view.failed_s, view.forgets_many) == ({"web1": 400.0, "old": None, "db1": None, "db2": None}, False)
-    monkeypatch.delitem(commands.COMMANDS, "health")
-    assert read_view(connect).failed_s == {"web1": 400.0}
-    assert read_view(partial(connect, own_view=False)).failed_s == {"web1": None}
-
-
-@pytest.mark.parametrize("status", ["leaving", "left"])
-def test_only_failed_members_of_an_earlier_daemon_have_an_age(connect, backend, monkeypatch, status):
-    monkeypatch.delitem(commands.COMMANDS, "failure-ages")
-    backend.member_list[1] = a_member("beta", 12, status)
-    assert read_view(connect).failed_s.keys() == {"web1", "old"}
 
 
 # --- selecting ---
 
 
 def test_failed_left_and_missing_members_can_be_named():
-    assert select_by_name(VIEW, ["web1", "old", "db1", "web1"]) == Selection(["db1", "old", "web1"], forgets_many=True)
+    assert select_by_name(VIEW, ["web1", "old", "db1", "web1"]) == Selection(["db1", "old", "web1"])
 
 
 def test_members_that_are_up_cannot_be_named():
@@ -142,14 +118,7 @@ def test_unknown_names_select_nothing(select):
     ],
 )
 def test_members_are_selected_by_the_age_of_their_failure(failed_for_s, among, names):
-    assert select_by_age(VIEW, failed_for_s, among) == Selection(names, forgets_many=True)
-
-
-def test_a_failure_of_unknown_age_is_not_selected():
-    view = a_view({"beta": "alive"}, {"web1": 1.0, "old": None})
-    assert select_by_age(view, 0.0) == Selection(["web1"], True, undated=["old"])
-    assert select_by_age(view, 0.0, ["web1"]) == Selection(["web1"], True)
-    assert select_by_age(a_view({}, dict.fromkeys("fedcba")), 0.0).undated == list("abcdef")
+    assert select_by_age(VIEW, failed_for_s, among) == Selection(names)
 
 
 def test_a_serf_agent_cannot_select_by_age():
@@ -160,9 +129,9 @@ def test_a_serf_agent_cannot_select_by_age():
 @pytest.mark.parametrize(("beta", "isolated_s"), [("alive", 0.0), ("left", None)], ids=["isolated", "the last one"])
 def test_a_node_that_may_be_cut_off_selects_the_members_that_it_lost_only_if_they_are_named(beta, isolated_s):
     view = a_view({"beta": beta}, {"web1": 2 * HOUR_S, "web2": 2 * HOUR_S}, isolated_s)
-    assert select_by_age(view, HOUR_S) == Selection([], True, maybe_running=["web1", "web2"])
-    assert select_by_age(view, 3 * HOUR_S) == Selection([], True)
-    assert select_by_age(view, HOUR_S, ["web1"]) == Selection(["web1"], True)
+    assert select_by_age(view, HOUR_S) == Selection([], maybe_running=["web1", "web2"])
+    assert select_by_age(view, 3 * HOUR_S) == Selection([])
+    assert select_by_age(view, HOUR_S, ["web1"]) == Selection(["web1"])
 
 
 @pytest.mark.parametrize(("last_s", "isolated_s"), [(HOUR_S, None), (HOUR_S, 10.0), (10.0, HOUR_S)])
@@ -174,32 +143,14 @@ def test_a_lone_node_selects_members_that_crashed_or_failed_well_before_it_was_a
 
 
 def test_a_lone_node_without_failures_selects_nothing():
-    assert select_by_age(a_view({}, {}), 0.0) == Selection([], True)
+    assert select_by_age(a_view({}, {}), 0.0) == Selection([])
 
 
 def test_a_member_that_is_leaving_shows_that_this_node_is_not_cut_off():
-    assert select_by_age(a_view({"beta": "leaving"}, {"web1": HOUR_S}), 0.0) == Selection(["web1"], True)
-
-
-def test_a_selection_remembers_that_the_daemon_is_an_earlier_one():
-    view = replace(VIEW, forgets_many=False)
-    assert select_by_name(view, ["old"]) == select_by_age(view, 3 * HOUR_S) == Selection(["old"], False)
+    assert select_by_age(a_view({"beta": "leaving"}, {"web1": HOUR_S}), 0.0) == Selection(["web1"])
 
 
 # --- forgetting ---
-
-
-def reply_to(backend, monkeypatch, replies):
-    """Make the backend answer each command with the next (result, error), or hang up at a None."""
-    submit = backend.submit
-
-    def next_reply(command, done, part=None):
-        backend.results[type(command)] = replies.pop(0)
-        if backend.results[type(command)] is None:
-            raise ConnectionResetError
-        submit(command, done, part)
-
-    monkeypatch.setattr(backend, "submit", next_reply)
 
 
 def outcome_after(error_class, connect, selection):
@@ -212,21 +163,21 @@ def outcome_after(error_class, connect, selection):
 
 def test_the_members_are_forgotten_in_one_request(connect, backend):
     backend.results[ForgetMany] = ForgetManyOutcome(["web2"], ["alpha"], ["beta"], ["gamma"]), ""
-    assert forget_members(connect, Selection(["web1", "web2"], True)) == ForgetResult(
+    assert forget_members(connect, Selection(["web1", "web2"])) == ForgetResult(
         forgotten={"web1"}, alive={"web2"}, confirmed={"alpha"}, unconfirmed={"beta"}, silent={"gamma"}
     )
     assert backend.commands == [ForgetMany(["web1", "web2"])]
 
 
 def test_an_empty_selection_needs_no_request():
-    assert forget_members(pytest.fail, Selection([], True)) == ForgetResult()
+    assert forget_members(pytest.fail, Selection([])) == ForgetResult()
 
 
 @pytest.mark.parametrize(("count", "length", "sizes"), [(1025, 4, [1024, 1]), (513, 250, [256, 256, 1])])
 def test_batches_are_limited_in_names_and_in_bytes(connect, backend, count, length, sizes):
     backend.results[ForgetMany] = ForgetManyOutcome(), ""
     names = [str(number).zfill(length) for number in range(count)]
-    assert forget_members(connect, Selection(names, True)).forgotten == set(names)
+    assert forget_members(connect, Selection(names)).forgotten == set(names)
     assert [len(command.names) for command in backend.commands] == sizes
 
 
@@ -265,77 +216,11 @@ def test_after_a_failed_batch_the_progress_has_the_fate_of_each_member(connect, 
     monkeypatch.setattr(forget, "FORGET_NAMES_MAX", 1)
     monkeypatch.setattr(Client, "forget_many", forget_many)
     backend.results[ForgetMany] = ForgetManyOutcome(confirmed=["alpha"]), ""
-    assert outcome_after(type(error), connect, Selection(["web1", "web2", "web3"], True)) == ForgetResult(
+    assert outcome_after(type(error), connect, Selection(["web1", "web2", "web3"])) == ForgetResult(
         remaining={"web2", "web3"} - uncertain, uncertain=uncertain, forgotten={"web1"}, confirmed={"alpha"}
     )
 
 
-@pytest.mark.parametrize("forgets_many", [False, True])
-def test_no_member_is_uncertain_if_the_daemon_is_unreachable(tmp_path, forgets_many):
+def test_no_member_is_uncertain_if_the_daemon_is_unreachable(tmp_path):
     connect = partial(Client, str(tmp_path / "none.sock"))
-    assert outcome_after(Unreachable, connect, Selection(["web1"], forgets_many)) == ForgetResult(remaining={"web1"})
-
-
-def test_an_earlier_daemon_gets_a_request_for_each_member(connect, backend, monkeypatch):
-    replies = [
-        (ForgetOutcome(["alpha"], ["beta"]), ""),
-        (None, "'web2' is alive: stop it first"),
-        (None, "no member is named 'web3'"),
-    ]
-    reply_to(backend, monkeypatch, replies)
-    assert forget_members(connect, Selection(["web1", "web2", "web3"], False)) == ForgetResult(
-        forgotten={"web1", "web3"}, alive={"web2"}, confirmed={"alpha"}, unconfirmed={"beta"}
-    )
-    assert backend.commands == [Forget("web1"), Forget("web2"), Forget("web3")]
-
-
-def test_a_request_is_sent_before_its_reply_is_awaited(connect, backend, monkeypatch):
-    received = Event()
-    monkeypatch.setattr(backend, "submit", lambda command, done: received.set())
-    with connect() as client:
-        start_forget(client, "web1")
-        assert received.wait(WAIT_S)
-
-
-def test_an_earlier_daemon_gets_32_requests_before_a_reply_is_read(connect, backend, monkeypatch):
-    def start_and_record(client, name):
-        wait_for_reply = start_forget(client, name)
-        order.append("send")
-        return lambda: order.append("read") or wait_for_reply()
-
-    order = []
-    monkeypatch.setattr(forget, "start_forget", start_and_record)
-    backend.results[Forget] = ForgetOutcome(["alpha"]), ""
-    forget_members(connect, Selection([f"web{number}" for number in range(33)], False))
-    assert order == 32 * ["send"] + 32 * ["read"] + ["send", "read"]
-
-
-def test_the_other_replies_of_an_earlier_daemon_are_read_after_an_error(connect, backend, monkeypatch):
-    monkeypatch.setattr(forget, "SINGLE_REQUESTS_AT_ONCE", 3)
-    reply_to(backend, monkeypatch, [None, (None, "busy"), (ForgetOutcome(["alpha"]), "")])
-    assert outcome_after(ConnectionLost, connect, Selection(["web1", "web2", "web3", "web4"], False)) == ForgetResult(
-        uncertain={"web1"}, remaining={"web2", "web4"}, forgotten={"web3"}, confirmed={"alpha"}
-    )
-
-
-def test_the_replies_of_an_earlier_daemon_are_read_although_a_later_connection_fails(connect, backend):
-    def connect_once():
-        if connections:
-            raise ConnectionLost("closed")
-        connections.append(connect())
-        return connections[0]
-
-    connections = []
-    backend.results[Forget] = ForgetOutcome(["alpha"]), ""
-    assert outcome_after(ConnectionLost, connect_once, Selection(["web1", "web2", "web3"], False)) == ForgetResult(
-        forgotten={"web1"}, remaining={"web2", "web3"}, confirmed={"alpha"}
-    )
-
-
-def test_an_interrupt_leaves_the_requests_to_an_earlier_daemon_uncertain(connect, monkeypatch):
-    def interrupt():
-        raise KeyboardInterrupt
-
-    monkeypatch.setattr(forget, "start_forget", lambda client, name: interrupt)
-    selection = Selection(["web1", "web2"], False)
-    assert outcome_after(KeyboardInterrupt, connect, selection) == ForgetResult(uncertain={"web1", "web2"})
+    assert outcome_after(Unreachable, connect, Selection(["web1"])) == ForgetResult(remaining={"web1"})

@@ -26,7 +26,6 @@ class Daemon:
         self.troubles = []
         self.found_by_tests = []
         self.alive = 3
-        self.can_check = True
         self.connect_error = self.test_error = None
         self.timeouts = []
         self.tested_at = []
@@ -45,7 +44,7 @@ class Daemon:
         return nullcontext(self)
 
     def health(self):
-        return a_health(*self.troubles, can_check=self.can_check)
+        return a_health(*self.troubles)
 
     def check(self):
         self.tested_at.append(self.now)
@@ -109,11 +108,6 @@ def test_the_report_includes_what_the_tests_find(daemon, wait_s):
     report = daemon.wait(wait_s=wait_s, on_progress=progress.append)
     assert [(one.is_tested, one.trouble_count) for one in progress] == [(False, 0), (True, 1)]
     assert (report, daemon.now) == (progress[-1], 0)
-
-
-def test_an_earlier_daemon_is_not_sent_a_command_that_it_would_log_as_an_error(daemon):
-    daemon.can_check = False
-    assert daemon.wait(wait_s=5).is_well and daemon.tested_at == []
 
 
 def test_a_node_that_is_starting_is_waited_for(daemon):

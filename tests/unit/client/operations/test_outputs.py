@@ -61,7 +61,7 @@ def caller(cluster):
         (MIB, MIB, MIB, None),
         (MIB + 1, MIB, MIB, Omission.TOO_LONG),
         (20_000, 8192, 8192, Omission.CUT_BY_MEMBER),
-        (20_000, 0, 799, Omission.EARLIER_VERSION),
+        (20_000, 0, 799, Omission.CUT_BY_MEMBER),
     ],
 )
 @pytest.mark.parametrize("status", [0, 3])

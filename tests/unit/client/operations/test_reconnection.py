@@ -21,7 +21,7 @@ def test_attempts_are_repeated_until_the_daemon_is_back_or_the_time_is_up(monkey
 
 def test_a_request_that_the_daemon_rejects_is_not_repeated(monkeypatch):
     cluster = virtual_cluster(monkeypatch)
-    cluster.is_earlier_version = True
+    cluster.runs_serf = True
     with pytest.raises(ClientError):
         reconnect(cluster.connect, 1.0, lambda client: client.outputs([]))
     assert cluster.now == 0

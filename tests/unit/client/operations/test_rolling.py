@@ -193,17 +193,7 @@ def test_other_runs_are_reported_once(roll, caller, cluster):
     ]
 
 
-def test_a_run_works_through_an_earlier_daemon_and_is_announced_once_that_is_upgraded(roll, cluster):
-    cluster.is_earlier_version = True
-    cluster.restart_daemon(after_s=1, down_s=1)
-    cluster.after(10, lambda: setattr(cluster, "is_earlier_version", False))
-    cluster.restart_daemon(after_s=10, down_s=1)
-    assert groups(roll(wait_s=60)) == SUCCESS and [round(moment) for moment in cluster.announcements] == [11]
-
-
-@pytest.mark.parametrize("is_earlier_version", [False, True])
-def test_an_uneventful_run_reports_no_notices(roll, caller, cluster, is_earlier_version):
-    cluster.is_earlier_version = is_earlier_version
+def test_an_uneventful_run_reports_no_notices(roll, caller, cluster):
     roll(pause_s=0)
     assert caller.reported("on_own_node", "on_members_left_out", "on_other_runs") == caller.steps(Step.REJOINING) == []
 

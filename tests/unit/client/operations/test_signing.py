@@ -177,15 +177,15 @@ def test_the_limit_on_the_size_includes_the_signature(caller, cluster):
     assert f"({room + 1} bytes) and its signature ({BODY_BYTES_MAX - room} bytes)" in str(raised.value)
 
 
-def test_an_earlier_daemon_is_sent_nothing(caller, cluster):
-    cluster.is_earlier_version = True
+def test_a_serf_agent_is_sent_nothing(caller, cluster):
+    cluster.runs_serf = True
     with pytest.raises(ClientError):
         caller.run(is_signed=True)
     assert cluster.sent == []
 
 
-def test_a_daemon_that_is_downgraded_during_a_run_is_sent_nothing_more(caller, cluster):
-    cluster.after(1, lambda: setattr(cluster, "is_earlier_version", True))
+def test_a_daemon_that_serf_replaces_during_a_run_is_sent_nothing_more(caller, cluster):
+    cluster.after(1, lambda: setattr(cluster, "runs_serf", True))
     cluster.restart_daemon(after_s=1, down_s=1)
     summary = caller.run(Plan(1, pause_s=5), is_signed=True)
     assert (len(cluster.sent), type(summary.interruption)) == (1, ClientError)

@@ -45,9 +45,7 @@ def lasting(ledger):
     return {fact.topic.member for one in ledger.open for fact in one.lasting}
 
 
-def test_the_format_extends_that_of_earlier_versions():
-    added = b',"times":[0,0],"incident":[5,1,[[0,[["impaired","","me",0,0,false,["a"]]]]]]}]'
-    assert encoded(incident("x", "a")) == STORED[:-2] + added
+def test_the_record_of_version_0_2_is_read():
     assert merged(STORED).told == [incident("x", "a")]
 
 
@@ -56,12 +54,10 @@ def job_incident(reason, topic=None):
     return Incident("1", 5, 0, 1, 0, (Fact(topic, Reported("job", ("a",), (), 5, reason), "me"),))
 
 
-@pytest.mark.parametrize(
-    ("reason", "names"), [("the last run of the job x timed out", ["the job x", "a"]), ("overdue", ["the job x"])]
-)
-def test_a_job_is_stored_as_faults_that_the_previous_version_neither_ends_nor_repeats(reason, names):
+@pytest.mark.parametrize("reason", ["the last run of the job x timed out", "overdue"])
+def test_a_job_is_stored_under_its_own_topic(reason):
     stored = encoded(job_incident(reason))
-    assert json.loads(stored)[0]["incident"][2] == [[0, [["job", "", "me", 0, 0, False, names]]]]
+    assert json.loads(stored)[0]["incident"][2] == [[0, [["job", "@x", "me", 0, 0, False, [""]]]]]
     assert merged(stored).told[0].facts == job_incident(reason).facts
 
 
@@ -191,10 +187,7 @@ def test_the_record_of_an_earlier_version_loses_the_output_of_commands(cause, st
     assert {fact.group.reason for fact in merged(record).told[0].facts} == {kept}
 
 
-def test_version_0_1_takes_a_draft_for_neither_sent_nor_closed():
+def test_a_draft_is_read_with_or_without_the_wrapper_of_version_0_4():
     draft = encoded(incident("x", "a", revision=0))
-    (record,) = json.loads(draft)
-    del record["unsent"]
-    assert record["id"] != "x" and record["subjects"] == record["groups"] == []
-    ledger = merged(draft, json.dumps([record]).encode())
-    assert [*ledger.incidents.values()] == ledger.drafts == merged(draft).drafts != []
+    wrapper = {"id": "x-unsent", "version": 0, "groups": [], "unsent": json.loads(draft)[0]}
+    assert merged(json.dumps([wrapper]).encode()).drafts == merged(draft).drafts != []

@@ -13,6 +13,7 @@ from gossipd.core.commands import Forget, ForgetMany, ForgetManyOutcome, ForgetO
 from gossipd.ctl.commands import forget as command
 from gossipd.daemon.rpc import commands
 from tests.support.screens import assert_screen
+from tests.unit.client.troubles import trouble_record
 from tests.unit.ctl.commands.progress_messages import record_progress
 from tests.unit.daemon.rpc.fakes import a_member
 
@@ -27,7 +28,7 @@ def backend(daemon, monkeypatch):
     backend.member_list = [a_member("alpha", 1), a_member("beta", 2), a_member("db1", 3, "left")]
     backend.member_list += [a_member(name, 4, "failed", changed=-age_s, since=-age_s) for name, age_s in AGES_S.items()]
     backend.failure_ages = AGES_S | {"old": 2 * 86400.0}
-    backend.troubles = [{"Cause": "missing", "Members": ["old"], "Since": 0.0, "Reason": "", "Advice": ""}]
+    backend.troubles = [trouble_record("missing", ["old"]) | {"Since": 0.0}]
     backend.results[Forget] = ForgetOutcome(["beta", "alpha"]), ""
     backend.results[ForgetMany] = ForgetManyOutcome(confirmed=["alpha", "beta"]), ""
     return backend
@@ -71,12 +72,6 @@ def test_the_command_line_selects_the_members(ctl, backend, line, sent):
 @pytest.mark.parametrize("age", ["5ms", "0.9s", "90", "1h30", "-1h", "h", "1M", "inf", "٣h", "9" * 400 + "d"])
 def test_an_age_that_may_be_misunderstood_is_rejected(ctl, backend, age):
     assert (ctl("forget", f"--failed-for={age}")[0], backend.commands) == (2, [])
-
-
-def test_a_single_listed_name_needs_no_request_that_an_earlier_daemon_lacks(ctl, backend, monkeypatch):
-    monkeypatch.setattr(command, "read_view", pytest.fail)
-    backend.not_found = [a_member("unlisted", 9, "failed")]
-    assert (ctl("forget", "unlisted")[0], backend.commands) == (0, [Forget("unlisted")])
 
 
 def test_ranges_are_expanded_only_until_a_name_must_be_unknown(ctl, backend):
@@ -131,16 +126,12 @@ def test_screen_of_a_node_that_may_be_cut_off(transcript, backend):
     assert backend.commands == [ForgetMany(["old", "web1", "web2"]), ForgetMany(["web1"])]
 
 
-def test_screen_with_an_earlier_daemon_and_a_serf_agent(transcript, backend, monkeypatch):
-    for unsupported in ("forget-many", "failure-ages"):
-        monkeypatch.delitem(commands.COMMANDS, unsupported)
-    backend.results[Forget] = ForgetOutcome(["alpha"], ["beta"]), ""
-    text = transcript("forget --failed-for 30m")
-    for unsupported in ("forget", "health"):
+def test_screen_with_a_serf_agent(transcript, backend, monkeypatch):
+    for unsupported in ("forget", "forget-many", "failure-ages", "health"):
         monkeypatch.delitem(commands.COMMANDS, unsupported)
     monkeypatch.setattr(commands, "OWN_VIEW", "not this daemon's")
-    text += transcript("forget web1", "forget web[1-2]", "forget web[1-2] --dry-run", "forget --failed-for 1h")
-    assert_screen("forget/earlier-daemons", text)
+    text = transcript("forget web1", "forget web[1-2]", "forget web[1-2] --dry-run", "forget --failed-for 1h")
+    assert_screen("forget/serf", text)
 
 
 def test_screen_of_a_command_that_is_stopped(transcript, backend, monkeypatch):

@@ -14,6 +14,7 @@ from gossipd.daemon.services.catalog import services_of
 from gossipd.model.services.catalog import Catalog
 from tests.support.members import build_member
 from tests.support.screens import assert_screen
+from tests.unit.client.troubles import trouble_record
 from tests.unit.ctl.fleet import a_fleet
 from tests.unit.daemon.rpc.fakes import a_member
 
@@ -31,7 +32,7 @@ def shop(daemon):
 
 
 def trouble(cause, name="beta"):
-    return {"Cause": cause, "Members": [name], "Since": 1.7e9, "Reason": f"web: {cause}", "Advice": ""}
+    return trouble_record(cause, [name], reason=f"web: {cause}") | {"Since": 1.7e9}
 
 
 def test_the_table_has_each_instance_with_its_reason_in_words(ctl, shop):

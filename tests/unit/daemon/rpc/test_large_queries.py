@@ -7,7 +7,6 @@ from msgpack import packb
 
 from gossipd.base.msgpack_reader import ELEMENTS_MAX
 from gossipd.client import calls
-from gossipd.client.records import Outcome
 from gossipd.core.commands import (
     AnnounceRollingRun,
     EndRollingRun,
@@ -95,18 +94,6 @@ def test_records_have_the_reference_and_name_unsupported_members():
     records = {record["From"]: record for record in client.ask(QUERY, {"Results": True}) if "From" in record}
     assert records["old"]["Unsupported"] is True and records["long"]["Reference"] == REFERENCE.hex()
     assert not {"Unsupported", "Reference"} & records["short"].keys()
-
-
-def test_an_unsupported_member_has_failed_for_clients_that_do_not_know_that_key():
-    client = Client(view="gossipd")
-    client.backend.parts = [QueryAnswer("old", ack=True, unsupported=True)]
-    records = [record for record in client.ask(QUERY, {"Results": True}) if record.get("From")]
-    current, earlier = Outcome(), Outcome()
-    assert [current.take(record) is not None for record in records] == [True, False]
-    for record in records:
-        earlier.take({key: value for key, value in record.items() if key != "Unsupported"})
-    assert (current.unsupported, current.failed, earlier.failed) == (["old"], [], ["old"])
-    assert b"cannot receive a signed or large query" in records[1]["Payload"]
 
 
 def test_outputs_are_replied_in_pairs():

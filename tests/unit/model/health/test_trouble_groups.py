@@ -7,7 +7,7 @@ import pytest
 from gossipd.model.health.advice import advice_text, advise, command
 from gossipd.model.health.trouble_groups import DOWN_ADVICE, by_importance, count_troubles, group_troubles
 from gossipd.model.health.troubles import SPLIT_ADVICE, SPLIT_REASON
-from tests.unit.client.troubles import HOUR, NOW, OLD_CRASHES, RACK, Cluster, from_earlier_daemon, host, outages
+from tests.unit.client.troubles import HOUR, NOW, OLD_CRASHES, RACK, Cluster, host, outages
 
 
 @pytest.fixture
@@ -223,15 +223,6 @@ def test_a_member_that_leaves_counts_neither_as_live_nor_as_failed(cluster, stat
     assert forgetting(cluster) == ["if they are gone for good, run: gossipctl forget --failed-for 2h"]
 
 
-def test_troubles_of_an_earlier_daemon_are_combined_as_far_as_their_causes_and_reasons_allow(cluster):
-    cluster.fail("crash", dict.fromkeys(RACK, 9))
-    cluster.add("service", [host(1)], 8, "web is down", services=["web"])
-    cluster.add("service", [host(2)], 9, "db is down", services=["db"])
-    cluster.records = [from_earlier_daemon(record) for record in cluster.records]
-    assert [group.reason for group in groups(cluster)] == ["gossipd is not running", "web is down", "db is down"]
-    assert groups(cluster)[0].advice == [advise(f"for example, on {host(199)}, run: systemctl start gossipd")]
-
-
 def test_the_advice_of_a_group_is_that_of_the_latest_trouble_with_the_most_common_reason(cluster):
     cluster.fail("crash", {0: 20, 1: 18, 2: 19})
     cluster.add("crash", [host(9)], 10, "gossipd was stopped", advise("start it"))
@@ -356,7 +347,7 @@ def test_an_outage_belongs_to_the_members_that_failed_last(cluster):
 @pytest.mark.parametrize(
     ("numbers", "services"),
     [([175, 2], ["a", "b"]), ([175, 1], ["a", "b"]), ([175], []), ([3], ["a"])],
-    ids=["summary with a live member", "summary of two groups", "earlier daemon", "not yet failed"],
+    ids=["summary with a live member", "summary of two groups", "no services", "not yet failed"],
 )
 def test_an_outage_that_no_group_is_known_to_explain_stays_apart(cluster, numbers, services):
     cluster.fail("split", dict.fromkeys(RACK, 600))

@@ -41,7 +41,7 @@ def largest_filler(is_too_large):
     return {"x": "x" * length} if length >= 0 else None
 
 
-def test_a_list_is_read_back_and_its_summary_gives_earlier_versions_no_wrong_port():
+def test_a_list_is_read_back_and_its_summary_gives_no_wrong_port():
     for seed in range(1, 501):
         instances = draw_instances(Random(seed), "web")
         value = value_for(instances)
@@ -125,7 +125,7 @@ def test_a_tag_is_refused_if_it_would_not_arrive_as_it_is(new):
         validate_change({}, new, {})
 
 
-def test_tags_that_fit_only_during_a_drain_are_accepted_as_in_version_0_2():
+def test_tags_that_fit_only_during_a_drain_are_accepted():
     tags = {"service:a": "80:down:planned maintenance until monday morning at nine", "drain": "yes", "x": "x" * 445}
     managed = {"service:web": "80"}
     validate_change({}, tags, managed)

@@ -136,7 +136,7 @@ class FollowView(View):
     def cannot_follow(self, nodes: list[str], reason: str) -> None:
         if reason == CANNOT_FOLLOW:
             self._progress.warn(
-                f"{clause(nodes, 'has', 'have')} an earlier gossipd or a handler without signers, and can be neither "
+                f"{clause(nodes, 'has', 'have')} a handler without signers, and can be neither "
                 "followed nor cancelled; the output comes when the command ends"
             )
         else:

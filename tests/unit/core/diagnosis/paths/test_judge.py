@@ -430,13 +430,13 @@ def test_a_running_member_whose_messages_are_rejected_is_blamed_for_that():
     [
         ("listed", {}, "no report yet"),
         ("listed", {"report": LISTS, "listings": acked(10)}, f"lists this node at {OWN_TEXT}"),
-        ("listed", {"padded": acked(10)}, "Serf and earlier versions of gossipd do not support this test"),
+        ("listed", {"padded": acked(10)}, "Serf does not support this test"),
         ("incoming udp", {}, "no ping from it yet"),
         ("incoming udp", {"incoming_udp": acked(10)}, f"its pings arrive at {OWN_TEXT}"),
         ("incoming udp", {"report": MOVED}, "it lists this node at another address"),
         ("incoming tcp", {}, "no connection from it yet"),
         ("incoming tcp", {"incoming_tcp": acked(10)}, f"its connections arrive at {OWN_TEXT}"),
-        ("incoming tcp", {"connections": acked(10)}, "Serf and earlier versions of gossipd do not support this test"),
+        ("incoming tcp", {"connections": acked(10)}, "Serf does not support this test"),
     ],
 )
 def test_a_test_that_has_not_failed_says_what_it_has_observed(test, observed, text):

@@ -34,7 +34,7 @@ from gossipd.core.serf.messages import (
 from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT, Member
 from gossipd.core.wire.codec import NAME_MAX
-from gossipd.errors import CommandError, WireError
+from gossipd.errors import CommandError
 from tests.sim.recorders import write_snapshot
 from tests.sim.world import World
 from tests.support.serf import SerfBench, replay
@@ -63,7 +63,7 @@ def make_world(failed: list[str]) -> World:
 
 
 def act_as_serf(world: World, node: str) -> None:
-    """Make a node ignore the names in requests, as Serf's agents and earlier versions of gossipd do."""
+    """Make a node ignore the names in requests, as Serf's agents do."""
     responder = world.hosts[node].core.serf.responder
     receive = responder.receive
     responder.receive = lambda query, *rest: receive(replace(query, forget=b""), *rest)
@@ -183,10 +183,10 @@ def test_a_member_that_returns_while_the_command_runs_is_kept():
     assert all(world.hosts[node].core.serf.roster.is_active("n1") for node in NODES[:3])
 
 
-@pytest.mark.parametrize("has_earlier_version", [False, True])
-def test_a_missing_member_is_no_longer_searched_for(has_earlier_version: bool):
+@pytest.mark.parametrize("runs_serf", [False, True])
+def test_a_missing_member_is_no_longer_searched_for(runs_serf: bool):
     world = make_world([])
-    if has_earlier_version:
+    if runs_serf:
         act_as_serf(world, "n3")
     for host in world.hosts.values():
         host.core.serf.departures.put(Departure("missing", Stage.MISSING, ("192.0.2.1", 7946), b"", 0.0, 1e9))
@@ -345,7 +345,7 @@ def forget_with_acks(names: list[str], *peers: str) -> PeerLists:
     return lists
 
 
-@pytest.mark.parametrize(("sender", "pruned_first"), [("", "abc"), ("peer", "abcd")], ids=["Serf", "earlier gossipd"])
+@pytest.mark.parametrize(("sender", "pruned_first"), [("", "abc"), ("peer", "abcd")], ids=["Serf", "gossipd"])
 def test_prunes_are_later_than_all_listed_times_and_keep_their_time_while_that_holds(sender, pruned_first):
     lists = forget_with_acks(["a", "b", "c", "d"], "peer")
     for ltimes in ({"a": 5, "b": 9000, "c": 7}, {"a": 5}, {"b": 9001}, {}):
@@ -638,27 +638,11 @@ def test_a_member_that_only_the_snapshot_knows_is_forgotten_there_too(is_command
     assert list(replay(bench.serf.snapshot.serializer()()).peers("me")) == ["kept"]
 
 
-# The prune requests of earlier versions
+# Serf's own ping
 
 
 def make_request(bench: SerfBench, payload: bytes | None) -> bytes:
     return encode_query(QueryMessage(5, 1, bytes([127, 0, 47, 2]), 7946, "a", PING, payload, 10**9, flags=ACK_FLAG))
-
-
-def test_a_request_is_a_prune_that_is_rebroadcast_and_confirmed():
-    bench = make_cluster("a")
-    prune = encode_leave(LeaveIntent(9, "gone", prune=True))
-    bench.receive_message(make_request(bench, prune))
-    assert bench.status("gone") == "" and prune in bench.drain_broadcasts()
-    ((_, response),) = bench.take_datagrams()
-    assert isinstance(response, QueryResponse) and (response.payload, response.flags) == (FORGOTTEN, 0)
-
-
-def test_a_prune_request_for_a_member_that_stays_listed_gets_an_empty_response():
-    bench = make_cluster("a", "b")
-    bench.receive_message(make_request(bench, encode_leave(LeaveIntent(9, "b", prune=True))))
-    (response,) = [message for _, message in bench.take_datagrams() if isinstance(message, QueryResponse)]
-    assert (response.payload or b"", response.flags, bench.status("b")) == (b"", 0, "leaving")
 
 
 def test_a_ping_without_payload_is_only_acknowledged():
@@ -666,11 +650,3 @@ def test_a_ping_without_payload_is_only_acknowledged():
     bench.receive_message(make_request(bench, None))
     ((_, response),) = bench.take_datagrams()
     assert isinstance(response, QueryResponse) and (response.payload, response.flags) == (None, ACK_FLAG)
-
-
-@pytest.mark.parametrize("payload", [b"x", encode_leave(LeaveIntent(9, "gone")), encode_join(JoinIntent(9, "gone"))])
-def test_a_ping_with_anything_else_is_refused(payload: bytes):
-    bench = make_cluster("a")
-    with pytest.raises(WireError):
-        bench.receive_message(make_request(bench, payload))
-    assert bench.status("gone") == "failed" and bench.take_datagrams() == []

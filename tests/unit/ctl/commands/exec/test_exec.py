@@ -124,8 +124,8 @@ def test_the_screen_with_the_advice_for_each_reason_why_there_is_no_signature(ho
     assert_screen("exec/signing-advice", text + "--- under sudo, with the agent\n" + advice(errors[:1]))
 
 
-def test_an_earlier_daemon_is_sent_nothing(ctl, cluster):
-    cluster.is_earlier_version = True
+def test_a_serf_agent_is_sent_nothing(ctl, cluster):
+    cluster.runs_serf = True
     assert (ctl("exec", "--", "true")[0], cluster.sent) == (1, [])
 
 

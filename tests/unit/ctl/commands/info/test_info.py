@@ -45,8 +45,8 @@ GOSSIPD = SERF | {
 
 
 SETTINGS = [
-    {"Name": "node.name", "Value": '"x"', "Source": "a.toml:2", "Waiting": False},
-    {"Name": "rpc.tcp", "Value": '""', "Source": "", "Waiting": True},
+    {"Name": "node.name", "Value": '"x"', "Source": "a.toml:2", "Waiting": False, "Changed": ""},
+    {"Name": "rpc.tcp", "Value": '""', "Source": "", "Waiting": True, "Changed": ""},
     {"Name": "tags.role", "Value": '"web"', "Source": "--tag", "Waiting": False, "Changed": "a client removed it"},
 ]
 
@@ -167,7 +167,10 @@ def test_settings_that_just_fit_the_terminal_look_as_in_a_pipe(transcript, daemo
 def test_screen_of_the_settings(transcript, daemon, columns):
     source = "/etc/gossipd/50-from-the-playbook.toml:12"
     seeds = json.dumps([f"db{number}.example.org" for number in range(5)])
-    daemon.backend.set = [{"Name": "join.seeds", "Value": seeds, "Source": source, "Waiting": True}, *SETTINGS]
+    daemon.backend.set = [
+        {"Name": "join.seeds", "Value": seeds, "Source": source, "Waiting": True, "Changed": ""},
+        *SETTINGS,
+    ]
     assert_screen(f"info/settings-{columns or 'pipe'}", transcript("info --settings", columns=columns))
 
 

@@ -37,19 +37,6 @@ def test_the_json_of_accept_has_each_flag_under_its_own_key(ctl, daemon, flag, c
 
 
 @pytest.mark.parametrize(
-    ("reported", "sent"),
-    [
-        ({}, LINE),
-        ({"advertise": "10.0.0.6:7946"}, f"10.0.0.3,10.0.0.4,{LINE}"),
-        ({"waiting_for": "an address"}, f"10.0.0.3,10.0.0.4,{LINE}"),
-    ],
-)
-def test_an_earlier_daemon_gets_only_the_last_address(ctl, daemon, reported, sent):
-    daemon.backend.numbers = reported
-    assert (ctl("accept", f"10.0.0.3,10.0.0.4,{LINE}")[0], daemon.backend.invitations.asked) == (0, [(sent,)])
-
-
-@pytest.mark.parametrize(
     ("name", "changes"),
     [
         ("joined", [{}, {"Encrypted": False}, {"Already": True}, {"Cluster": ""}, {"Cluster": "", "Already": True}]),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossipd.client.blocking import Client, Member
+from tests.unit.client.troubles import trouble_record
 from tests.unit.daemon.rpc.fakes import a_member
 
 WEBS = [f"web-0{number}.example.com" for number in (1, 2, 3)]
@@ -83,14 +84,12 @@ def test_a_warning_is_not_followed_by_a_suggestion(ctl):
 )
 def test_a_member_that_status_reports_as_missing_is_not_taken_for_a_typo(ctl, daemon, word, hint):
     missing = ["web-04.example.com", "web-05.example.com"]
-    daemon.backend.troubles = [
-        {"Cause": "missing", "Members": missing, "Since": 0.0, "Reason": "failed long ago", "Advice": ""}
-    ]
+    daemon.backend.troubles = [trouble_record("missing", missing)]
     assert ctl("members", word) == (3, "", f"gossipctl: no member matches; {hint}; for advice, run: gossipctl status\n")
 
 
 def test_a_name_in_another_kind_of_trouble_is_not_called_missing(ctl, daemon):
-    daemon.backend.troubles = [{"Cause": "key", "Members": ["stranger"], "Since": 0.0, "Reason": "", "Advice": ""}]
+    daemon.backend.troubles = [trouble_record("key", ["stranger"])]
     assert ctl("members", "stranger") == (3, "", "gossipctl: no member matches\n")
 
 

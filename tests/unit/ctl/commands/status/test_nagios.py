@@ -8,7 +8,7 @@ import pytest
 
 from gossipd.ctl.commands.status.nagios import Level, Thresholds, describe, level_of, performance_data, write_line
 from gossipd.model.health.troubles import TroubleCause
-from tests.unit.client.troubles import NOW, a_report, from_earlier_daemon, outages, trouble_record
+from tests.unit.client.troubles import NOW, a_report, outages, trouble_record
 
 OK, WARNING, CRITICAL, UNKNOWN = Level
 TOLERANT = Thresholds(warning=1, critical=None)
@@ -64,13 +64,12 @@ LEVELS = {
 }
 
 
-def levels(cause, convert=dict):
-    return tuple(level_of(a_report(convert(trouble_record(cause, members))), TOLERANT) for members in ([], ["a"]))
+def levels(cause):
+    return tuple(level_of(a_report(trouble_record(cause, members)), TOLERANT) for members in ([], ["a"]))
 
 
-@pytest.mark.parametrize("convert", [dict, from_earlier_daemon])
-def test_every_cause_has_its_level(convert):
-    assert {cause: levels(cause, convert) for cause in TroubleCause} == LEVELS
+def test_every_cause_has_its_level():
+    assert {cause: levels(cause) for cause in TroubleCause} == LEVELS
 
 
 def test_a_cause_of_a_later_version_is_a_warning():

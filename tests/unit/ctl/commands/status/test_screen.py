@@ -19,7 +19,6 @@ from tests.unit.client.troubles import (
     RACK,
     Cluster,
     a_report,
-    from_earlier_daemon,
     host,
     outages,
     trouble_record,
@@ -58,8 +57,7 @@ def test_screen_of_a_fleet_with_a_failed_rack(name, room):
     assert_screen(f"status/fleet-{name}", status_text(troubled_fleet(), NOW, room))
 
 
-@pytest.mark.parametrize(("name", "convert"), [("small", dict), ("small-earlier-daemon", from_earlier_daemon)])
-def test_screen_of_a_small_cluster(name, convert):
+def test_screen_of_a_small_cluster():
     records = [
         trouble_record("restart", [], 0, "dns.bind: changed"),
         trouble_record("crash", ["web2"], 192, "gossipd is not running", START, example="web2"),
@@ -67,8 +65,8 @@ def test_screen_of_a_small_cluster(name, convert):
             "outage", ["web2"], 190, "db is down: its member has failed; no instance is up", services=["db"]
         ),
     ]
-    report = a_report(*map(convert, records), failed=["web2"], cluster="shop", left={"web9": NOW - 190})
-    assert_screen(f"status/{name}", status_text(report, NOW, TERMINAL))
+    report = a_report(*records, failed=["web2"], cluster="shop", left={"web9": NOW - 190})
+    assert_screen("status/small", status_text(report, NOW, TERMINAL))
 
 
 @pytest.mark.parametrize(

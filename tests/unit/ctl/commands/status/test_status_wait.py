@@ -71,13 +71,6 @@ def test_the_status_includes_what_the_tests_find(ctl, daemon, clock, options, co
     assert (found, clock.now) == (code, 0) and "alpha: responds late" in out
 
 
-def test_an_earlier_daemon_is_not_sent_a_command_that_it_would_log_as_an_error(ctl, daemon, monkeypatch):
-    body = {"Cluster": "", "Node": "alpha", "Members": 3, "Failed": [], "Troubles": []}
-    daemon.backend.health_body = lambda with_secrets: body
-    monkeypatch.delitem(COMMANDS, "check")
-    assert ctl("status") == ctl("status", "--wait", "5s", "--members", "3") == WELL
-
-
 @pytest.mark.parametrize(
     ("options", "code", "waited_s"),
     [([], 4, STARTING_WAIT_S), (["--timeout=1"], 4, 0.5), (["--wait=0"], 4, 0), (["--nagios"], 1, 2.5)],

@@ -405,7 +405,8 @@ async def test_a_result_from_before_a_restart_does_not_count_for_the_next_run_of
         service.kept.clear()
     async with daemon(service, job) as (engine, _):
         await trio.sleep(200)
-        assert [trouble.reason for trouble in engine.faults.troubles()] == (JOB_LOST if loses_power else [])
+        state = engine.node.jobs.get("job", engine.clock())
+        assert (state.has_failed, state.failure.failure) == (loses_power, jobs.NO_RESULT if loses_power else "")
     assert len(service.runs) == 2
 
 

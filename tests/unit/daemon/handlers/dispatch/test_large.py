@@ -79,7 +79,7 @@ async def test_a_long_output_makes_no_log_record_longer(machine, with_service, c
 
 
 @in_real_time
-async def test_a_new_daemon_gets_the_whole_output_and_an_earlier_one_its_end(machine):
+async def test_the_daemon_gets_the_whole_output_and_a_plain_request_its_end(machine):
     machine.configure(handler_table())
     async with machine.service() as launcher:
         for request in (Request(EVAL, "", EXEC, b"seq 100000", b"t"), Request(token=b"t", kind=RESULT)):

@@ -7,7 +7,7 @@ import pytest
 
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.dispatch.faults import NEEDS_RECHECK_S, RECHECK_S
-from gossipd.daemon.handlers.dispatch.needs import CONTENT_BYTES_MAX, needs_of, unmet_needs
+from gossipd.daemon.handlers.dispatch.needs import CONTENT_BYTES_MAX, unmet_needs
 from gossipd.daemon.handlers.launch.user import User
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.handlers.dispatch.test_faults import after, following, reasons
@@ -80,14 +80,6 @@ def test_what_the_sandbox_hides_is_not_reported(monkeypatch):
     assert len(unmet_needs(handler)) == 2
     monkeypatch.setenv("GOSSIPD_HANDLERS", "handlers.sock")
     assert unmet_needs(handler) == ["/etc/no-such-file does not exist"]
-
-
-def test_copies_of_the_earlier_recipes_are_recognized():
-    mail = "PATH=$PATH:/usr/sbin\nsendmail -i -t <<END\nTo: ops\n"
-    webhook = "set -e\nurl=$(grep -o -m1 'http[^[:space:]]*' /etc/a.url)\nbody=$(jq .)\nprintf x | curl -fsS"
-    assert needs_of(needing(script=mail)) == ("sendmail",)
-    assert needs_of(needing(script=webhook)) == ("curl", "jq", "/etc/a.url")
-    assert needs_of(needing(script="ssh relay sendmail -i -t")) == ()
 
 
 @in_virtual_time

@@ -182,10 +182,8 @@ def test_the_signers_of_all_files_are_counted_together(tmp_path, paths):
         handlers.find(QUERY, os.getuid())
 
 
-def test_needs_and_remind_are_recorded_only_if_they_are_set(tmp_path, paths):
+def test_needs_and_remind_are_recorded(tmp_path, paths):
     record = tmp_path / "record"
-    AcceptedHandlers(paths, str(record)).accept()
-    assert "needs" not in record.read_text() and "remind" not in record.read_text()
     (tmp_path / "a.toml").write_text('[[handler]]\non = ["user", "trouble"]\nrun = "x"\nneeds = ["jq"]\nremind = 60')
     AcceptedHandlers(paths, str(record)).accept()
     (tmp_path / "a.toml").write_text("[")

@@ -148,5 +148,5 @@ async def test_a_piece_begins_at_the_first_byte_that_is_kept(machine, monkeypatc
     assert (offset > 0, data) == (kept_bytes < len(whole), whole[offset:])
 
 
-def test_the_refusal_of_an_earlier_service_is_no_piece():
+def test_the_refusal_of_the_service_is_no_piece():
     assert decode_output(encode_reply(HandlerError("no such handler"))[4:]) is None
