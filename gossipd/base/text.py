@@ -4,7 +4,10 @@ Names, tags and payloads are arbitrary bytes on the wire. As text, bytes that ar
 (`surrogateescape`), so converting back restores the original bytes.
 """
 
+import sys
 from time import gmtime, strftime
+
+LOCALE_ERROR = "is not ASCII, and this locale would garble it: set PYTHONUTF8=1, or use a UTF-8 locale"
 
 
 def to_bytes(text: str) -> bytes:
@@ -15,6 +18,14 @@ def to_bytes(text: str) -> bytes:
 def to_text(raw: bytes) -> str:
     """Decode `raw` as UTF-8, keeping invalid bytes as lone surrogates."""
     return raw.decode("utf-8", "surrogateescape")
+
+
+def is_garbled_by_locale(value: object) -> bool:
+    """Return True if the operating system would not exchange the text in `value` as UTF-8.
+
+    The launchers in packaging/bin choose Python's UTF-8 mode, but those of pip cannot.
+    """
+    return sys.getfilesystemencoding() != "utf-8" and not str(value).isascii()
 
 
 def display_width(text: str) -> int:

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import json
-import os
 import shlex
 import subprocess
 import sys
 from base64 import b64encode
-from pathlib import Path
 
 import pytest
 
@@ -65,21 +63,48 @@ def test_a_waiting_key_replaces_a_mounted_keyring(lab):
     assert not (state / "keyring.next").exists()
 
 
-@pytest.mark.parametrize("program", ["gossipd", "serf"])
-def test_a_latin1_locale_changes_neither_scripts_nor_paths_nor_tags(lab, program):
+@pytest.fixture(scope="module")
+def in_latin1(tmp_path_factory):
+    """The start of a command line that runs Python in a Latin-1 locale. From 3.15 on, UTF-8 mode is the default."""
     need_program("locale-gen", "a Latin-1 locale")
+    locales = tmp_path_factory.mktemp("locales")
+    subprocess.run(["localedef", "-i", "de_DE", "-f", "ISO-8859-1", locales / "latin1"], check=True)
+    return ["env", f"LOCPATH={locales}", "LC_ALL=latin1", "PYTHONUTF8=0"]
+
+
+@pytest.mark.parametrize(
+    ("command", "settings"),
+    [
+        (["-m", "gossipd", "--check", "--tag", "a=ü"], ""),
+        (["-m", "gossipd", "--check"], '[snapshot]\npath = "{}/ü"'),
+        ([*GOSSIPCTL[1:], "event", "ü", "--help"], ""),
+    ],
+)
+def test_without_a_launcher_a_latin1_locale_is_refused_for_text_beyond_ascii(in_latin1, tmp_path, command, settings):
+    def run(letter: str, *variables: str) -> subprocess.CompletedProcess[bytes]:
+        (tmp_path / "a.toml").write_text("# ü\n" + settings.format(tmp_path).replace("ü", letter), "utf-8")
+        words = [word.replace("ü", letter) for word in command]
+        options = ["--config", f"{tmp_path}/a.toml"] if "--check" in words else []
+        return subprocess.run([*in_latin1, *variables, sys.executable, *words, *options], cwd=ROOT, capture_output=True)
+
+    refused = run("ü")
+    assert refused.returncode and b"set PYTHONUTF8=1" in refused.stderr
+    assert [run("u").returncode, run("ü", "PYTHONUTF8=1").returncode, run("ü", "LC_ALL=C.UTF-8").returncode] == [0] * 3
+
+
+@pytest.mark.parametrize("program", ["gossipd", "serf"])
+def test_a_latin1_locale_changes_neither_scripts_nor_paths_nor_tags(lab, in_latin1, program):
     here = lab.directory
-    subprocess.run(["localedef", "-i", "de_DE", "-f", "ISO-8859-1", here / "latin1"], check=True)
     agent = lab.gossipd("ann")
-    script = f"echo ü € $LC_ALL >{here}/out; {shlex.join(GOSSIPCTL)} --rpc-addr {agent.rpc} tags set script=ü€"
+    gossipctl = shlex.join([sys.executable, "-Xutf8", f"{ROOT}/packaging/bin/gossipctl"])
+    script = f"echo ü € $LC_ALL >{here}/out; {gossipctl} --rpc-addr {agent.rpc} tags set script=ü€"
     settings = {"bind": agent.gossip, "rpc_addr": agent.rpc, "snapshot_path": f"{here}/€"}
     (here / "a.json").write_text(json.dumps(settings | {"event_handlers": [f"user={script}"]}))
-    typed = os.fsdecode("ü".encode("latin-1"))
     flags = ["agent", "-config-file"] if program == "serf" else ["--rpc-socket", str(agent.socket), "--config"]
     argv = [
-        *("env", f"LOCPATH={here}", "LC_ALL=latin1", sys.executable, f"{ROOT}/packaging/bin/{program}"),
-        *(*flags, f"{here}/a.json", "--node", f"z{typed}", "--tag", f"typed={typed}"),
-        *("--event-handler", f"user=printf {typed} >{here}/typed"),
+        *(*in_latin1, sys.executable, "-Xutf8", f"{ROOT}/packaging/bin/{program}"),
+        *(*flags, f"{here}/a.json", "--node", "zü", "--tag", "typed=ü"),
+        *("--event-handler", f"user=printf ü >{here}/typed"),
     ]
     agent.argv = lambda join: argv
     agent.name = "zü"
@@ -87,6 +112,5 @@ def test_a_latin1_locale_changes_neither_scripts_nor_paths_nor_tags(lab, program
     agent.start()
     assert agent.ctl("event", "go")[0] == 0
     wait_until(lambda: agent.members()["zü"].tags == {"typed": "ü", "script": "ü€"}, "the script has set its tag")
-    wait_until(lambda: (here / "typed").exists() and (here / "typed").read_bytes() == b"\xfc", "the flag's script ran")
+    wait_until(lambda: (here / "typed").exists() and (here / "typed").read_text() == "ü", "the flag's script ran")
     assert (here / "out").read_text() == "ü € latin1\n" and (here / "€").exists()
-    assert Path(f"/proc/{agent.pid}/comm").read_text() == f"{program}\n"

@@ -195,7 +195,7 @@ def first_lines(prefix: Path) -> dict[str, str]:
 
 def lines_for(python: object) -> dict[str, str]:
     """Return the #! line that each launcher should have when it is installed for `python`."""
-    return {name: f"#!{python} {flags}" for name, flags in LAUNCHERS.items()}
+    return {name: f"#!{python} {flags}Xutf8" for name, flags in LAUNCHERS.items()}
 
 
 def need_system_python() -> None:
@@ -239,7 +239,7 @@ def test_installed_programs_run_with_the_chosen_python_and_its_packages(tmp_path
         agent = lab.gossipd("one")
         daemon = lab.spawn("one", [str(prefix / "bin/gossipd"), *agent.argv([])[3:]])
         wait_until(lambda: "alive" in run("bin/gossipctl", "members"), agent.log_tail, 20.0)
-        assert Path(f"/proc/{daemon.pid}/cmdline").read_text().startswith(f"{python}\0-I\0")
+        assert Path(f"/proc/{daemon.pid}/cmdline").read_text().startswith(f"{python}\0-IXutf8\0")
         (tmp_path / "names.j2").write_text("{{ members[0].name }}")
         assert "written" in run("bin/gossipctl", "render", tmp_path / "names.j2", tmp_path / "names")
         assert "alive" in run("bin/serf", "members", f"-rpc-addr={agent.rpc}")
@@ -273,7 +273,7 @@ def test_launchers_get_the_absolute_path_of_the_chosen_python(tmp_path, words, e
     )
     assert done.returncode == 0 and "make install" not in done.stderr, done.stderr
     launcher = (tmp_path / "root/usr/local/bin/serf").read_text()
-    assert launcher.startswith(f"#!{python} -IS\n") and f"\nHOME = '{tmp_path}/venv/lib/python3" in launcher
+    assert launcher.startswith(f"#!{python} -ISXutf8\n") and f"\nHOME = '{tmp_path}/venv/lib/python3" in launcher
 
 
 @pytest.mark.slow

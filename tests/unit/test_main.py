@@ -64,19 +64,19 @@ def test_stopping_by_a_signal_exits_with_0(gossipd, tmp_path, number):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("keys", [[], ["clock_interval"], ["clock_interval", "compact_size"]])
+@pytest.mark.parametrize("keys", [[], ["reap_interval"], ["reap_interval", "reconnect_interval"]])
 def test_each_warning_about_the_settings_is_logged_once_at_the_start(gossipd, tmp_path, keys):
     settings = tmp_path / "site.toml"
-    settings.write_text("[snapshot]\n" + "".join(f"{key} = 1\n" for key in keys))
+    settings.write_text("[serf]\n" + "".join(f"{key} = 2000\n" for key in keys))
     with subprocess.Popen(
         [*gossipd, "--config", str(settings)], cwd=ROOT, stderr=subprocess.PIPE, text=True
     ) as process:
         wait_for(str(tmp_path / "rpc.sock"), process)
         process.terminate()
         _, log = process.communicate(timeout=20)
-    warnings = [line for line in log.splitlines() if "no longer has any effect" in line]
+    warnings = [line for line in log.splitlines() if "for milliseconds" in line]
     assert len(warnings) == len(keys)
-    assert all(f"snapshot.{key}" in line for key, line in zip(keys, warnings, strict=True))
+    assert all(f"serf.{key}" in line for key, line in zip(keys, warnings, strict=True))
 
 
 def test_a_daemon_runs_with_closed_standard_streams(gossipd, tmp_path):

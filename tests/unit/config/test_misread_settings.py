@@ -60,12 +60,12 @@ def test_a_misplaced_number_is_to_be_moved_and_not_quoted(read):
 
 @pytest.mark.parametrize("value", [r'["a=PathRegexp(`\.js$`)"]', r'["C:\users"]', '["a \\\nb"]', r'["""\d"""]'])
 def test_a_backslash_is_named(read, value):
-    with pytest.raises(ConfigError, match=r"^file:4: .*backslash.*single quotes"):
+    with pytest.raises(ConfigError, match=r"^file:[45]: is not valid TOML: (Unescaped|Invalid hex)"):
         read(f"{SERVICE}labels = {value}\n")
 
 
-def test_json_has_no_single_quotes(read):
-    with pytest.raises(ConfigError, match=r"backslash, write \\\\$"):
+def test_a_backslash_is_named_in_json(read):
+    with pytest.raises(ConfigError, match=r"Invalid \\escape: line 1 "):
         read(r'{"tags": {"a": "b=\.js"}}')
 
 

@@ -171,7 +171,7 @@ def test_a_url_whose_implied_port_is_not_that_of_the_service_gets_a_warning(read
     assert read(WEB + 'http = "https://shop.test:443/"').notices == read(WEB + 'http = "http://a/"').notices == ()
 
 
-def test_the_tags_of_an_instance_leave_the_tag_of_its_service_as_earlier_versions_know_it(read):
+def test_the_tags_of_an_instance_leave_the_tag_of_its_service_unchanged(read):
     config = read(WEB + 'tags = ["v2", "canary", "v2"]\n[[service]]\nname = "db"\nport = 1\ntags = []')
     assert config.managed_tags() == {
         "service:web": "80:down:starting",
