@@ -19,6 +19,8 @@ _CAUSES = {
     r"\0[“”„‘’«»´]": 'strings need straight quotes: "',
     r"\0(?:[^\S \t\r\n]|[\u200b-\u200f\ufeff])": "remove the invisible character there",
     rf"""\n(?:[^"'#\n]|{_DOUBLE}"|{_SINGLE}')*(?:{_DOUBLE}|{_SINGLE})\0\r?\n""": "the closing quote is missing",
+    r"\n\s*\0``": "remove the Markdown code fence",
+    r"\s\0/[/*]|\n\s*\0#": "JSON has no comments, and those of TOML begin with #",
     r",\s*\0[\]}]": "remove the comma before it",
     rf"[=:,\[]\s*{_WORD}*\0(?!/[/*]){_WORD}": "strings need double quotes, and booleans are true or false",
 }

@@ -10,6 +10,7 @@ from gossipd.errors import ConfigError
 UNQUOTED = "strings need double quotes, and booleans are true or false"
 CURLY = 'strings need straight quotes: "'
 UNCLOSED = "the closing quote is missing"
+COMMENT = "JSON has no comments, and those of TOML begin with #"
 
 
 def error_for(path, text):
@@ -31,12 +32,15 @@ def error_for(path, text):
         ("TOML", 'name = "web1', UNCLOSED),
         *(("TOML", f"a = {value}", UNCLOSED) for value in ['["a", "b]', r'"say \"b\"', '"' + "b" * 500]),
         ("TOML", "name =\tweb1", UNQUOTED),
-        *(("TOML", line, "") for line in ["a = 1;", 'a = {b: "c"}', "```toml"]),
+        *(("TOML", line, "") for line in ["a = 1;", 'a = {b: "c"}', "a = # why"]),
+        *((language, "```", "remove the Markdown code fence") for language in ["TOML", "JSON"]),
+        *(("TOML", line, COMMENT) for line in ["// why", "a = 1 /* why */"]),
+        *(("JSON", line, COMMENT) for line in ["// why", '"a": 1, // why', "# why"]),
         *(("TOML", line, "") for line in ["name: web1", 'a = "b" c', 'a = ["b" "c"]', r'a = "b=\d+x"', "a =", "[a"]),
         *(("JSON", line, UNQUOTED) for line in ['"bind": web1', '"bind": 192.0.2.1', "\"bind\": 'a'"]),
         ("JSON", '"bind": “x”', CURLY),
         ("JSON", '"bind": "x', UNCLOSED),
-        *(("JSON", line, "") for line in ['"a": 1, // why', '"a": 1 # why', '"a": "b" "c": 1', r'"a": "b=\d"']),
+        *(("JSON", line, "") for line in ['"a": "b" "c": 1', r'"a": "b=\d"']),
     ],
 )
 def test_an_error_has_its_line_and_a_cause_only_if_that_applies(tmp_path, language, line, cause, end):
