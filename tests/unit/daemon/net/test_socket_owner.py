@@ -10,6 +10,7 @@ from contextlib import contextmanager
 import pytest
 
 from gossipd.daemon.net.socket_owner import socket_owner
+from tests.support.processes import free_host
 from tests.support.require import need_root
 
 V4, V6 = socket.AF_INET, socket.AF_INET6
@@ -18,11 +19,12 @@ KINDS = [("127.0.0.1", "127.0.0.1"), ("::1", "::1"), (MAPPED, "127.0.0.1"), ("12
 
 
 @contextmanager
-def connection(bound="127.0.0.1", target="127.0.0.1"):
+def connection(bound="127.0.0.1", target="127.0.0.1", source=""):
     """Yield a client's socket, and the two addresses as its server sees them."""
     with socket.socket(V6 if ":" in bound else V4) as listener, socket.socket(V6 if ":" in target else V4) as client:
         listener.bind((bound, 0))
         listener.listen()
+        client.bind((source, 0))  # A port that `connect` chooses may also be that of other connections.
         client.connect((target, listener.getsockname()[1]))
         served, address = listener.accept()
         with served:
@@ -49,7 +51,7 @@ def test_the_owner_is_that_of_the_client_and_not_of_the_server(kind):
 
 
 def test_a_listener_on_the_port_of_a_client_that_has_gone_is_not_taken_for_it():
-    with connection() as (client, ends):
+    with connection(source=free_host()) as (client, ends):
         client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         client.close()
         assert socket_owner(*ends) is None
