@@ -174,28 +174,28 @@ def forget_members(
     therefore tells the fate of each member after an error or an interrupt.
     """
     outcome = ForgetResult(remaining=set(selection.names))
-    for batch in _split_into_batches(selection.names, FORGET_NAMES_MAX):
+    for batch in _split_into_batches(selection.names):
         try:
-            _forget_together(connect, batch, outcome)
+            _forget_batch(connect, batch, outcome)
         finally:
             on_progress(outcome)
     return outcome
 
 
-def _split_into_batches(names: list[str], names_max: int) -> list[list[str]]:
-    """Divide the names into lists of at most `names_max` names and BATCH_BYTES_MAX bytes."""
+def _split_into_batches(names: list[str]) -> list[list[str]]:
+    """Divide the names into lists of at most FORGET_NAMES_MAX names and BATCH_BYTES_MAX bytes."""
     batches: list[list[str]] = []
     size = 0
     for name in names:
         size += len(to_bytes(name))
-        if not batches or len(batches[-1]) == names_max or size > BATCH_BYTES_MAX:
+        if not batches or len(batches[-1]) == FORGET_NAMES_MAX or size > BATCH_BYTES_MAX:
             batches.append([])
             size = len(to_bytes(name))
         batches[-1].append(name)
     return batches
 
 
-def _forget_together(connect: Callable[[], Client], names: list[str], outcome: ForgetResult) -> None:
+def _forget_batch(connect: Callable[[], Client], names: list[str], outcome: ForgetResult) -> None:
     """Forget the members with one request."""
     with connect() as client:
         outcome.move(names, outcome.uncertain)
