@@ -18,6 +18,13 @@ busybox sleep 1
 busybox httpd -f -p 8080 -h / &
 wait
 """
+FRAGILE_SERVER = """trap 'exit 1' TERM
+trap : HUP
+busybox httpd -p 8080 -h /
+until test -e /crash; do busybox sleep 0.2; done
+exit 3
+"""
+"""A server that fails when it is stopped, as many do, and crashes once the file /crash exists."""
 
 
 def set_up(machine: Machine) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 from tests.packages import podman
@@ -50,7 +51,7 @@ def test_the_guide_loses_no_request_in_three_redeploys_and_only_a_crash_sends_an
     read("Stop it")
     web1.run("podman --remote run -d --name db -p 5432 -l gossipd.service=db shop busybox false")
     [alert] = lb.wait("grep . /root/alerts", WITHIN_S + 30).splitlines()
-    assert alert == "Trouble: db is unavailable; web1: db is down: it has exited; no instance is up"
+    assert alert == "Trouble: db is unavailable; web1: db is down: it is not running; no instance is up"
     web1.run("podman rm -f db; podman --remote run -d --name closed -l gossipd.service=closed shop")
     lb.wait("gossipctl status | grep 'container closed is not announced: it publishes no TCP port'", WITHIN_S)
     lb.wait("gossipctl services 2>&1 | grep 'there are no services'", WITHIN_S)
@@ -80,16 +81,19 @@ WantedBy=multi-user.target
 """
 
 
+def wait_for_states(machine, **states):
+    """Wait until there are only these services, each with this state or, if it is down, this reason."""
+
+    def listed():
+        with machine.client() as client:
+            return {one.name: one.reason or one.state for one in client.services()}
+
+    wait_until(lambda: listed() == states, listed, WITHIN_S)
+
+
 def test_only_the_containers_that_a_boot_has_lost_send_an_alert(boot, installed):
     web1, lb = boot("web1", "lb", layers=installed)
-
-    def wait_for(**states):
-        def listed():
-            with lb.client() as client:
-                return {one.name: one.reason or one.state for one in client.services()}
-
-        wait_until(lambda: listed() == states, listed, WITHIN_S)
-
+    wait_for = partial(wait_for_states, lb)
     lb.write("/etc/gossipd/alerts.toml", ALERTS)
     lb.run(web1.run("gossipctl invite").strip().splitlines()[-1])
     podman.set_up(web1)

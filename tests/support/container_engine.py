@@ -87,8 +87,9 @@ class StandInEngine(ThreadingUnixStreamServer):
         while self.streams:
             self.streams.pop().put(None)
 
-    def send(self, action, details, signal=None, **fields):
+    def send(self, action, details, signal=None, status=None, **fields):
         attributes = details["Config"]["Labels"] | ({"signal": str(signal)} if signal else {})
+        attributes |= {} if status is None else {"exitCode": str(status)}
         actor = {"ID": details["Id"], "Attributes": attributes}
         for stream in self.streams:
             stream.put({"Type": "container", "Action": action, "Actor": actor, **fields})

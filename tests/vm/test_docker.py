@@ -130,8 +130,55 @@ def test_a_rollout_keeps_the_files_of_a_volume_once_it_has_a_name(web1, lb):
     web1.run("test -e /root/migrated && docker exec shop-web-2 /bin/busybox touch /data/order")
     status, text = web1.finish(ROLLOUT)
     assert status == 1 and "--renew-anon-volumes" in text, text
+    assert "to a new file compose.override.yaml on" in text, text
     web1.write("/root/compose.override.yaml", text[text.index("\nservices:") :])
     web1.run(f"{ROLLOUT} --drain 0 && rm compose.override.yaml && docker exec shop-web-3 /bin/busybox ls /data/order")
+
+
+def test_the_advice_about_volumes_names_an_override_file_that_is_in_use(web1, lb):
+    build(web1, "0", options="--change 'VOLUME /data'")
+    web1.write("/root/docker-compose.override.yml", "services: {web: {environment: {MODE: production}}}")
+    try:
+        compose_up(web1, f"  web:\n    image: shop\n    ports: ['8080']{ROUTED}")
+        status, text = web1.finish(ROLLOUT)
+        assert status == 1 and "add this to docker-compose.override.yml on" in text, text
+    finally:
+        web1.run("rm /root/docker-compose.override.yml")
+
+
+def test_of_the_containers_that_remove_themselves_only_those_that_crash_stay(web1, lb):
+    build(web1, "0", podman.FRAGILE_SERVER)
+    crashes = {
+        "crash": "docker exec crash /bin/busybox touch /crash",
+        "killed": "kill -KILL $(docker inspect -f '{{.State.Pid}}' killed)",
+        "reloaded": "docker kill -s HUP reloaded; docker exec reloaded /bin/busybox touch /crash",
+    }
+    requests = {
+        "stop": "docker stop stop",
+        "remove": "docker rm -f remove",
+        "kill": "docker kill kill",
+        "unit": "systemctl stop unit",
+        "web": "cd /root; docker compose up -d --force-recreate; docker compose run --rm web /bin/busybox false;"
+        "docker compose down",
+    }
+    run = "docker run --rm --name {0} -p 8080 -l gossipd.service={0} -l gossipd.timeout=10s {1} shop".format
+    web1.run("; ".join(run(name, "-d") for name in [*crashes, "stop", "remove", "kill", "again"]))
+    web1.run(f"systemd-run --unit unit {run('unit', '')}")
+    compose_up(web1, f"  web:\n    image: shop\n    ports: ['8080']{ROUTED}")
+    wait_for(lb, **dict.fromkeys([*crashes, *requests, "again"], "up"))
+    for command in [*requests.values(), "docker restart again", *crashes.values()]:
+        web1.run(command)
+    wait_for(lb, **dict.fromkeys(crashes, "down"), again="up")
+
+    web1.run(f"systemctl restart gossipd-containers@docker gossipd; {run('crash', '-d')}")
+    wait_for(lb, crash="up", killed="down", reloaded="down", again="up")
+    assert web1.run("gossipctl reset-failed; docker stop crash").startswith("reset: killed, reloaded\n")
+    wait_for(lb, again="up")
+
+    web1.run("systemctl reset-failed; systemctl restart docker")  # An upgrade of Docker does this too.
+    wait_until(lambda: '"crashed"' in web1.run("cat /run/gossipd-sources/docker.json"), "it is listed", WITHIN_S)
+    wait_for(lb, again="down")
+    web1.run("systemctl stop gossipd-containers@docker")
 
 
 def test_a_container_in_the_network_of_another_gets_requests_and_its_labels_are_private(web1, lb):

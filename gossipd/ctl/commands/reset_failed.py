@@ -1,4 +1,4 @@
-"""`gossipctl reset-failed`: dismisses the trouble of a job, of a run for a user event, or of a missing service."""
+"""`gossipctl reset-failed`: dismisses the trouble of a job, of a run for a user event, or of a service that is gone."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def run(arguments: Arguments) -> int:
     with connect(arguments) as client:
         names = client.reset_failed(name)
     if not names:
-        what = "no job, event or missing service" + (f" named {name!r}" if name else "")
+        what = "no job, event or service" + (f" named {name!r}" if name else "")
         error = f"{what} has a trouble that this member can dismiss. To see all troubles, run:"
         raise CommandFailed(Exit.NO_MATCH, error, "gossipctl status")
     show(arguments, {"names": names}, f"reset: {', '.join(names)}\n")

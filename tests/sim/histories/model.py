@@ -22,6 +22,7 @@ class Machine:
     is_healthy: bool = True  # The state of its instance on port 80.
     second: str = ""  # An instance on port 81 is "steady", or fails "together" with the first.
     is_listed: bool = True  # Only a service that is not healthy is removed from its list.
+    is_dismissed: bool = False  # While its service is not listed, it announces the retirement.
     service_failures: int = 0
     changed_at: float = -inf  # When its tags or its service last changed.
     status: str = "alive"  # Or "failed" or "left".

@@ -43,7 +43,9 @@ def service_tag(machine: Machine) -> dict[str, str]:
         "steady": ("80:::80,81", "81:::80/refused,81"),
         "together": ("80:::80,81", "80:down:refused:80/refused,81/refused"),
     }[machine.second]
-    return {f"service:{machine.service}": up if machine.is_healthy else down} if machine.is_listed else {}
+    if not machine.is_listed:
+        return {f"retired:{machine.service}": "yes"} if machine.is_dismissed else {}
+    return {f"service:{machine.service}": up if machine.is_healthy else down}
 
 
 class Promises:

@@ -244,9 +244,12 @@ def test_a_request_that_gets_no_response_times_out(host, monkeypatch):
         ({}, {}, 'as with ports: ["80"] on container vpn, whose network it uses'),
     ],
 )
-def test_a_container_in_the_network_of_another_has_the_ports_of_that(host, published, options, expected):
+@pytest.mark.parametrize("is_podman", [False, True])
+def test_a_container_in_the_network_of_another_has_the_ports_of_that(host, published, options, expected, is_podman):
     vpn = unlabelled(container("vpn", ports=published))
     host.docker.containers = {"vpn": vpn, "app-1": sharing(vpn, **options)}
+    if is_podman:  # It shows the owner's bindings as the container's own.
+        host.docker.containers["app-1"]["NetworkSettings"] = vpn["NetworkSettings"]
     ports, problems = host.update()
     if isinstance(expected, int):
         assert (ports, problems) == ([expected], [])
@@ -372,7 +375,7 @@ def test_a_daemon_follows_a_container_through_restarts_a_crash_and_its_removal(h
     program = start()
     host.docker.change("die", container(Status="exited", ExitCode=1))
     wait_until(lambda: tag() == f"{port}:down:exited", "the container is down")
-    assert "it has exited (container web-1); no instance is up" in agent.ctl("status")[1]
+    assert "it is not running (container web-1); no instance is up" in agent.ctl("status")[1]
     host.docker.change("destroy", container())
     wait_until(lambda: tag() is None, "the service is gone")
     program.send_signal(signal.SIGINT)

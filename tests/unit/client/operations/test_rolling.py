@@ -248,6 +248,22 @@ def test_a_service_that_breaks_after_the_script_has_returned_stops_the_run(roll,
     assert summary.is_wait_over and caller.reported("on_poll")[-1] == (not_back,)
 
 
+@pytest.mark.parametrize(
+    ("tag", "value", "is_freed"),
+    [("retired:web", None, True), ("retired:db", None, False), ("retired:web", "80:down", False)],
+)
+def test_a_run_does_not_wait_for_a_service_that_its_member_has_retired(roll, cluster, tag, value, is_freed):
+    def lose_service(name):
+        if name == "web1":
+            cluster.set_tag(name, WEB, "80:down:exited")
+            cluster.set_tag(name, WEB, value, after_s=20)
+            cluster.set_tag(name, tag, "yes", after_s=20)
+
+    cluster.script = lose_service
+    assert obstacles(roll(wait_s=60)) == ({} if is_freed else {"web1": Obstacle.SERVICES_NOT_UP})
+    assert cluster.batches() == (ALL if is_freed else ALL[:1])
+
+
 def test_services_are_pinged_and_reported_in_alphabetical_order(caller, cluster):
     keys = [f"service:{name}" for name in "abcdef"]
     cluster.add("web1", dict.fromkeys(reversed(keys), "80"))

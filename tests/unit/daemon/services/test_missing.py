@@ -103,7 +103,7 @@ async def test_a_removal_before_the_shutdown_counts_although_it_is_read_later(tm
         host.engine.life.shutdown_listeners[0](time.monotonic() + 0.2)
         for clock in time.time, time.monotonic:
             monkeypatch.setattr(time, clock.__name__, lambda clock=clock: clock() + 0.4)
-        assert (await host.announced(), host.sources.missing.record()) == ({}, {"expected": {}, "missing": {}})
+        assert (await host.announced(), host.sources.missing.record()["missing"]) == ({}, {})
 
 
 def test_a_missing_service_does_not_start_with_its_state_from_the_snapshot(tmp_path):
