@@ -125,6 +125,13 @@ def test_a_container_that_cannot_be_inspected_affects_no_other(host):
     assert ports == [32768, 3] and problem.startswith("container web-2 is not announced: the engine cannot inspect")
 
 
+def test_a_container_that_cannot_be_inspected_after_its_end_has_exited(host):
+    host.update()
+    host.docker.damaged = {"web-1"}
+    host.docker.change("die", container(Status="stopped"))
+    assert host.update() == host.update() == ([32768], []) and host.held() == {32768: "exited"}
+
+
 def test_an_unchanged_file_is_written_when_it_is_due_or_missing(host):
     host.update()
     os.utime(host.file, (1, 1))
