@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Sequence
 from typing import Any
 
@@ -38,6 +39,12 @@ def trouble(cause: str, *members: str, since: float = -60.0, reason: str = "why"
 
 def change(time: float, kind: str, *names: str, reason: str | None = None) -> Change:
     return Change(NOW + time, {"event": kind, "member": list(names)} | ({"reason": reason} if reason else {}))
+
+
+def instance_change(time: float, name: str, state: str, reason: str | None = None, id: str = "db") -> Change:
+    """Return the entry for a member whose instance of a service has got a new state."""
+    services = [{"name": id.partition("@")[0], "id": id, "state": state, "reason": reason, "members": [name]}]
+    return Change(NOW + time, {"event": "member-update", "member": name, "services": json.dumps(services)})
 
 
 def reading(

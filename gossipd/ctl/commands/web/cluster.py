@@ -87,6 +87,11 @@ class Cluster:
             return State.FAILED
         return State.TROUBLE
 
+    def incarnation(self, name: str) -> int:
+        """Return a member's incarnation, or 0 if it is unknown, as after a restart of the daemon."""
+        member = self.members.get(name)
+        return (member and member.incarnation) or 0
+
     @property
     def suspects(self) -> int:
         """The number of members that are under suspicion."""

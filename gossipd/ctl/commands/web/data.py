@@ -14,7 +14,8 @@ from gossipd.base.text import printable
 from gossipd.client.blocking import Job, Silence, Trouble
 from gossipd.ctl.commands.status.document import advice_json
 from gossipd.ctl.commands.web.cluster import Cluster, State, cached_order
-from gossipd.ctl.commands.web.history import Episode, History
+from gossipd.ctl.commands.web.episodes import Ending, Episode
+from gossipd.ctl.commands.web.history import History
 from gossipd.ctl.commands.web.inventory import Inventory
 from gossipd.ctl.commands.web.sources import CHANGES_MAX, period_start
 from gossipd.ctl.commands.web.timeline import Row, incidents_of, ranges_of, row_tag, rows_of
@@ -172,6 +173,7 @@ def _row_json(cluster: Cluster, row: Row) -> Json:
         "repeats": len(row.incidents) if row.repeats else None,
         "lasts": row.lasts,
         "ending": last.ending,
+        "over_by": _ms(last.over_by),
         "is_old": row.is_old,
         "bars": [(_ms(incident.start), _ms(incident.end)) for incident in row.incidents[-BARS_MAX:]],
     }
@@ -218,14 +220,21 @@ def _members_json(history: History, inventory: Inventory) -> list[Json]:
                 _member_trouble_json(name, group_id, troubles[group_id, name])
                 for group_id in cluster.groups_of.get(name, ())
             ],
-            "earlier": [
-                {"state": one.state, "start": _ms(one.start), "end": _ms(one.end), "reason": one.reason}
-                for one in earlier.get(name, [])[:EARLIER_MAX]
-            ],
+            "earlier": [_episode_json(one) for one in earlier.get(name, [])[:EARLIER_MAX]],
             "ranks": ranks[name],
         }
         for name, member in cluster.members.items()
     ]
+
+
+def _episode_json(episode: Episode) -> Json:
+    return {
+        "state": episode.state,
+        "start": _ms(episode.start),
+        "end": _ms(episode.end),
+        "over_by": None if episode.ending is Ending.UNKNOWN else _ms(episode.over_by),
+        "reason": episode.reason,
+    }
 
 
 def _member_trouble_json(name: str, group_id: str, trouble: Trouble) -> Json:

@@ -31,6 +31,17 @@ function formatDuration(duration) {
   return `${Math.floor(duration / DAY)} days`;
 }
 
+// Something that began at `start` has ended between `end` and `overBy`, which is null if there is no such limit.
+const isLengthKnown = (start, end, overBy) =>
+  overBy !== null && formatDuration(end - start) === formatDuration(overBy - start);
+
+// Formats what is known of its length, which may be nothing.
+function formatLength(start, end, overBy) {
+  const isKnown = isLengthKnown(start, end, overBy);
+  if (end - start < SECOND) return isKnown ? "less than a second" : "";
+  return `${isKnown ? "" : "at least "}${formatDuration(end - start)}`;
+}
+
 function formatClock(time) {
   const date = new Date(time);
   return [date.getHours(), date.getMinutes(), date.getSeconds()].map(twoDigits).join(":");

@@ -5,53 +5,39 @@ made. Only the present says that an episode still lasts. Episodes that several s
 
 A member also stops being listed as failed if it is forgotten or reaped, or if the daemon restarts. A failure is
 therefore over only if its member is known to have returned.
+
+The server reads the daemon only while a page is open. Of an end between two readings, it may know only those two times.
+trouble_history.py has the rules for troubles.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from enum import StrEnum
+from dataclasses import replace
+from itertools import pairwise
 from math import inf
 from operator import attrgetter
 
 from gossipd.ctl import event_lines
 from gossipd.ctl.commands.web.cluster import Cluster, State
+from gossipd.ctl.commands.web.episodes import TOLERANCE_S, Ending, Episode
 from gossipd.ctl.commands.web.sources import Change
-from gossipd.model.health.history import OUTAGE, OUTAGE_OVER
-from gossipd.model.health.troubles import THIS_MACHINE, TroubleCause
+from gossipd.ctl.commands.web.trouble_history import (
+    ended_troubles,
+    journal_troubles,
+    merge_troubles,
+    present_troubles,
+    settled,
+)
+from gossipd.model.health.history import OUTAGE, OUTAGE_OVER, STARTED
+from gossipd.model.health.troubles import TroubleCause
 
 SEEN_MAX = 5000  # how many past episodes the server remembers from its own readings
-TOLERANCE_S = 1.0  # the journal and the daemon may date one change this far apart
-
-
-class Ending(StrEnum):
-    """How a failure, a suspicion or a trouble has ended."""
-
-    OVER = "over"
-    REMOVED = "removed"  # The failed member was forgotten or reaped.
-    FAILED = "failed"  # The suspicion or the trouble ended only because its member failed.
-    UNKNOWN = "unknown"
-
+ROUND_MIN_S = 5.0  # a member is not expected to return, fail and return again in less time
+CATCH_UP_S = 30.0  # what a daemon logs this soon after its start may have happened while it was stopped
 
 _ENDING_BY_EVENT = {"member-join": Ending.OVER, "member-leave": Ending.REMOVED, "member-reap": Ending.REMOVED}
-
-
-@dataclass(slots=True)
-class Episode:
-    """A time that one member spent in one state, in Unix seconds. Joining and leaving take no time."""
-
-    name: str
-    state: State
-    start: float
-    end: float  # infinite while the episode lasts
-    reason: str | None = None
-    group_id: str | None = None  # the present group of troubles that it belongs to
-    ending: Ending = Ending.UNKNOWN
-
-    @property
-    def lasts(self) -> bool:
-        return self.end == inf
 
 
 class History:
@@ -68,20 +54,36 @@ class History:
         self.cluster = cluster
         self.changes = changes
         self.lines: list[tuple[event_lines.Change, str]]
+        self._logged: list[Episode]
         if previous and previous.changes is changes:
             self.lines = previous.lines
+            self._logged = previous._logged
         else:
             self.lines = list(event_lines.folded_lines(event_lines.journal_change(*change) for change in changes))
+            self._logged = _allow_for_stops(journal_troubles(changes), changes)
         self.watched_since: float = previous.watched_since if previous else cluster.now
-        self._present = [*_member_episodes(cluster), *_trouble_episodes(cluster)]
+        self._present = [*_member_episodes(cluster), *_missing_episodes(cluster)]
+        self._troubles: list[Episode]
         self._seen: list[Episode] = []
         if previous:
-            ended = _ended_episodes(previous._present, previous.cluster, self._present, cluster)
-            self._seen = [*previous._seen, *ended, *_arrivals(previous.cluster, cluster)][-SEEN_MAX:]
-        journal = [*_journal_membership(changes, cluster), *_journal_troubles(changes)]
-        self.episodes = _merge([*journal, *self._seen, *self._present])
+            before = previous.cluster
+            self._troubles = present_troubles(cluster, previous._troubles, before)
+            self._seen = [
+                *settled(previous._seen, self._troubles, cluster),
+                *_ended_episodes(previous._present, before, self._present, cluster),
+                *ended_troubles(previous._troubles, before, self._troubles, cluster),
+                *_arrivals(before, cluster),
+            ][-SEEN_MAX:]
+        else:
+            self._troubles = present_troubles(cluster, [], None)
+        seen_troubles = [one for one in self._seen if one.state is State.TROUBLE]
+        seen_states = [one for one in self._seen if one.state is not State.TROUBLE]
+        troubles = merge_troubles(self._logged, [*seen_troubles, *self._troubles], cluster)
+        membership = _allow_for_stops(_journal_membership(changes, cluster), changes)
+        states = _merge([*membership, *seen_states, *self._present])
+        self.episodes = sorted([*troubles, *states], key=attrgetter("start"))
         _end_troubles(self.episodes)
-        self.outages = _journal_outages(changes, cluster)
+        self.outages = _allow_for_stops(_journal_outages(changes, cluster), changes)
 
 
 def _member_episodes(cluster: Cluster) -> Iterator[Episode]:
@@ -100,16 +102,14 @@ def _member_episodes(cluster: Cluster) -> Iterator[Episode]:
             yield Episode(name, state, start, start, member.reason if member.state == "left" else None)
 
 
-def _trouble_episodes(cluster: Cluster) -> Iterator[Episode]:
-    """Yield an episode for each real trouble of each member that is not listed as failed."""
+def _missing_episodes(cluster: Cluster) -> Iterator[Episode]:
+    """Yield a failure for each member that is missing."""
     for group_id, group in cluster.groups.items():
-        if group.is_harmless:
-            continue
-        state = State.FAILED if group.cause == TroubleCause.MISSING else State.TROUBLE
-        starts = {name: trouble.since for trouble in group.troubles for name in trouble.members or [THIS_MACHINE]}
-        for name, start in starts.items():
-            if cluster.states.get(name) is not State.FAILED:
-                yield Episode(name, state, start, inf, group.reason, group_id)
+        if group.cause == TroubleCause.MISSING:
+            starts = {name: trouble.since for trouble in group.troubles for name in trouble.members}
+            for name, start in starts.items():
+                if cluster.states.get(name) is not State.FAILED:
+                    yield Episode(name, State.FAILED, start, inf, group.reason, group_id)
 
 
 def _ended_episodes(
@@ -124,12 +124,24 @@ def _ended_episodes(
             continue
         if episode.state is State.SUSPECT and cluster.states.get(name) is State.FAILED:
             continue  # the failure stands for both
-        last_seen = before.now if next_start is not None else max(before.now, _last_change(cluster, name))
-        end = max(episode.start, min(episode.end, last_seen))
+        if not episode.lasts:
+            yield episode
+            continue
         # A member that has returned and failed again between two readings has a higher incarnation.
-        has_refuted = 0 < _incarnation(before, name) < _incarnation(cluster, name)
+        has_refuted = 0 < before.incarnation(name) < cluster.incarnation(name)
         ending = Ending.OVER if has_refuted else _failure_ending(cluster, name)
-        yield Episode(name, episode.state, episode.start, end, episode.reason, ending=ending)
+        end = max(episode.start, before.now)
+        changed = _last_change(cluster, name)
+        over_by = changed if changed >= end else max(cluster.now, end)
+        if changed >= end and next_start is None and _has_changed_once(name, before, cluster):
+            end = changed
+        yield replace(episode, end=end, unseen_s=over_by - end, ending=ending, group_id=None)
+
+
+def _has_changed_once(name: str, before: Cluster, cluster: Cluster) -> bool:
+    """Return True if a member's last change is its only one since the reading `before`. Each return is a refutation."""
+    has_refuted_once = 0 < before.incarnation(name) <= cluster.incarnation(name) <= before.incarnation(name) + 1
+    return has_refuted_once or _last_change(cluster, name) < before.now + ROUND_MIN_S
 
 
 def _arrivals(before: Cluster, cluster: Cluster) -> Iterator[Episode]:
@@ -144,12 +156,6 @@ def _last_change(cluster: Cluster, name: str) -> float:
     """Return when a member's status last changed, or 0 if that is unknown."""
     member = cluster.members.get(name)
     return (member and member.since) or 0.0
-
-
-def _incarnation(cluster: Cluster, name: str) -> int:
-    """Return a member's incarnation, or 0 if it is unknown, as after a restart of the daemon."""
-    member = cluster.members.get(name)
-    return (member and member.incarnation) or 0
 
 
 def _failure_ending(cluster: Cluster, name: str) -> Ending:
@@ -182,25 +188,8 @@ def _journal_membership(changes: Iterable[Change], cluster: Cluster) -> list[Epi
         if cluster.states.get(name) is not State.FAILED:  # or else its present failure may be a later one
             failure.end = max(failure.start, _last_change(cluster, name))
             failure.ending = _failure_ending(cluster, name)
-    return episodes
-
-
-def _journal_troubles(changes: Iterable[Change]) -> list[Episode]:
-    """Return the troubles in the journal. An end belongs to the latest start with the same members.
-
-    A start with the same reason is preferred, but a reason may change while the trouble lasts.
-    """
-    episodes = []
-    unended: dict[tuple[str, ...], list[list[Episode]]] = {}
-    for moment, kind, names, reason in map(Change.about_members, changes):
-        if kind in ("trouble", "isolated"):
-            trouble = [Episode(name, State.TROUBLE, moment, moment, reason) for name in names]
-            unended.setdefault(tuple(names), []).append(trouble)
-            episodes += trouble
-        elif kind in ("trouble-over", "reconnected") and (troubles := unended.get(tuple(names))):
-            position = next((at for at in reversed(range(len(troubles))) if troubles[at][0].reason == reason), -1)
-            for episode in troubles.pop(position):
-                episode.end = moment
+            if failure.end == failure.start:
+                failure.unseen_s = max(cluster.now - failure.end, 0.0)
     return episodes
 
 
@@ -222,6 +211,18 @@ def _journal_outages(changes: Iterable[Change], cluster: Cluster) -> list[Episod
     return episodes
 
 
+def _allow_for_stops(episodes: list[Episode], changes: Sequence[Change]) -> list[Episode]:
+    """Mark the ends that a restarted daemon has only found, and not seen happen. Return the journal's `episodes`."""
+    stops = [(entry.time, last.time) for last, entry in pairwise(changes) if entry.fields["event"] == STARTED]
+    for episode in episodes:
+        if position := bisect_right(stops, (episode.end, inf)):
+            started, stopped = stops[position - 1]
+            if episode.start < started and episode.end <= started + CATCH_UP_S:
+                episode.unseen_s = episode.over_by - max(episode.start, stopped)
+                episode.end = max(episode.start, stopped)
+    return episodes
+
+
 def _merge(episodes: Iterable[Episode]) -> list[Episode]:
     """Return copies of the episodes, sorted by their start, in which those that continue each other are one."""
     merged = []
@@ -230,31 +231,38 @@ def _merge(episodes: Iterable[Episode]) -> list[Episode]:
         failure = latest.pop((State.FAILED, one.name), None) if one.state is State.JOINED else None
         if failure and failure.ending is Ending.UNKNOWN:
             failure.end = max(failure.end, one.start)
+            failure.unseen_s = 0.0
             failure.ending = Ending.OVER
         last = latest.get((one.state, one.name))
         if last and _continues(last, one):
+            last.unseen_s = _unseen_after(last, one)
             if last.ending is Ending.UNKNOWN or one.end > last.end + TOLERANCE_S:
                 last.ending = one.ending
             last.end = max(last.end, one.end)
             last.group_id = last.group_id or one.group_id
             last.reason = last.reason or one.reason
         else:
-            copy = Episode(one.name, one.state, one.start, one.end, one.reason, one.group_id, one.ending)
+            copy = replace(one)
             latest[one.state, one.name] = copy
             merged.append(copy)
     return merged
 
 
+def _unseen_after(*records: Episode) -> float:
+    """Return how long an episode may have lasted after the latest end among its `records`."""
+    end = max(one.end for one in records)
+    limits = [one.over_by for one in records if one.ending is not Ending.UNKNOWN and one.over_by >= end - TOLERANCE_S]
+    return max(min(limits) - end, 0.0) if limits else 0.0
+
+
 def _continues(earlier: Episode, later: Episode) -> bool:
     """Return True if two episodes of one member in one state are really one."""
-    if earlier.group_id and later.group_id:
-        return False  # the member has two troubles at once
     has_not_returned = earlier.state is State.FAILED and earlier.ending is not Ending.OVER
-    return has_not_returned or later.start <= earlier.end + TOLERANCE_S
+    return has_not_returned or later.start < earlier.end or later.start <= earlier.start + TOLERANCE_S
 
 
 def _end_troubles(episodes: Sequence[Episode]) -> None:
-    """Set the ending of each past trouble and suspicion, which depends on whether its member was failed at the time."""
+    """Correct the ending of each past trouble and suspicion whose member was failed at the time."""
     failures: dict[str, list[Episode]] = {}
     for episode in episodes:
         if episode.state is State.FAILED:
@@ -263,4 +271,7 @@ def _end_troubles(episodes: Sequence[Episode]) -> None:
         if episode.state in (State.TROUBLE, State.SUSPECT) and not episode.lasts:
             own = failures.get(episode.name, ())
             was_failed = any(failure.start - TOLERANCE_S <= episode.end < failure.end for failure in own)
-            episode.ending = Ending.FAILED if was_failed else Ending.OVER
+            if was_failed:
+                episode.ending = Ending.FAILED
+            elif episode.state is State.SUSPECT:
+                episode.ending = Ending.OVER

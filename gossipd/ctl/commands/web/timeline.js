@@ -142,11 +142,15 @@ function rowText(row, now) {
   if (repeats) return `${verb} ${repeats} times, ${lasts ? "now since" : "last at"} ${formatMoment(lastStart, now)}`;
   if (latest) return `${verb} ${formatOnset(row, now)}`;
   if (lasts) return `${verb} since ${formatMoment(since, now)}`;
-  return `${verb} at ${formatMoment(since, now)}${endingText(row, lastEnd - since)}`;
+  if (row.bars.length > 1) return `${verb} ${formatOnset({since, latest: lastStart}, now)}`;
+  return `${verb} at ${formatMoment(since, now)}${endingText(row, lastEnd, now)}`;
 }
 
-function endingText({ending, members}, duration) {
-  if (ending === "unknown") return ", no longer listed";
+function endingText({state, ending, members, since, over_by}, end, now) {
+  if (!ending) return "";
+  if (ending === "unknown") return state === "trouble" ? ", end unknown" : ", no longer listed";
   if (ending === "failed") return `, until ${members.length === 1 ? "the member" : "the members"} failed`;
-  return ending && duration > 0 ? `, ${ending} after ${formatDuration(duration)}` : "";
+  const length = formatLength(since, end, over_by);
+  if (isLengthKnown(since, end, over_by)) return `, ${ending} after ${length}`;
+  return `, ${ending} by ${formatMoment(over_by, now)}${length && `, after ${length}`}`;
 }

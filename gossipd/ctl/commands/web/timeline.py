@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from hashlib import sha256
 from math import inf
 from operator import attrgetter
@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 from gossipd.base.text import to_bytes
 from gossipd.ctl.commands.web.cluster import URGENCY, Cluster, State
-from gossipd.ctl.commands.web.history import Ending, Episode, History
+from gossipd.ctl.commands.web.episodes import Ending, Episode
+from gossipd.ctl.commands.web.history import History
 from gossipd.model.health.incidents import NOTABLE_MEMBERS_MIN, find_incidents
 from gossipd.model.health.shared_tags import SharedTag, find_shared_tags
 
@@ -41,6 +42,7 @@ class Incident(NamedTuple):
     ending: Ending | None  # None while they last, and for joins and leaves
     reason: str | None
     group_id: str | None
+    over_by: float  # later than `end` if it is not known when in between the episodes have ended
 
 
 class Row(NamedTuple):
@@ -62,7 +64,7 @@ class Row(NamedTuple):
     @property
     def repeats(self) -> bool:
         """True if the incidents are those of the same members, as opposed to one member after another."""
-        return len(self.incidents) > 1 and self.incidents[-1].names == self.names
+        return len(self.incidents) > 1 and all(incident.names == self.names for incident in self.incidents)
 
 
 def incidents_of(episodes: Iterable[Episode]) -> list[Incident]:
@@ -73,9 +75,30 @@ def incidents_of(episodes: Iterable[Episode]) -> list[Incident]:
         service = episode.name if episode.state is State.OUTAGE else None
         similar.setdefault((episode.state, _ending(episode), trouble, service), []).append(episode)
     incidents = [
-        _incident(together) for alike in similar.values() for together in find_incidents(alike, attrgetter("start"))
+        _incident(part)
+        for alike in similar.values()
+        for together in find_incidents(alike, attrgetter("start"))
+        for part in _split_at_recoveries(together)
     ]
     return sorted(incidents, key=attrgetter("start"))
+
+
+def _split_at_recoveries(episodes: Sequence[Episode]) -> Iterator[list[Episode]]:
+    """Divide sorted episodes wherever one begins after all before it have ended, or is its member's second."""
+    part: list[Episode] = []
+    names: set[str] = set()
+    over_by = -inf
+    for episode in episodes:
+        is_repeated = episode.name in names and not episode.lasts
+        if part and (is_repeated or episode.start > over_by):
+            yield part
+            part = []
+            names = set()
+            over_by = -inf
+        part.append(episode)
+        names.add(episode.name)
+        over_by = max(over_by, inf if _ending(episode) in (None, Ending.UNKNOWN) else episode.over_by)
+    yield part
 
 
 def _ending(episode: Episode) -> Ending | None:
@@ -86,8 +109,9 @@ def _incident(episodes: Sequence[Episode]) -> Incident:
     first = episodes[0]
     names = frozenset(episode.name for episode in episodes)
     end = max(episode.end for episode in episodes)
+    over_by = max(episode.over_by for episode in episodes)
     return Incident(
-        first.state, names, first.start, episodes[-1].start, end, _ending(first), first.reason, first.group_id
+        first.state, names, first.start, episodes[-1].start, end, _ending(first), first.reason, first.group_id, over_by
     )
 
 
@@ -147,8 +171,14 @@ def _row_key(cluster: Cluster, incident: Incident, shown: Range) -> str:
         return f"{state} group {incident.group_id}"
     if state is State.FAILED and incident.end == inf and is_old and is_small:
         return "failed earlier"
+    if state is State.TROUBLE and not group:  # A row has one reason. A deploy gives it to one member after another.
+        return f"{state} reason {_digest((incident.reason, incident.end == inf))}"
     # Members that flap have one row.
-    return f"{state} members {sha256(to_bytes(repr(sorted(incident.names)))).hexdigest()[:16]}"
+    return f"{state} members {_digest((sorted(incident.names), incident.group_id if state is State.TROUBLE else None))}"
+
+
+def _digest(value: object) -> str:
+    return sha256(to_bytes(repr(value))).hexdigest()[:16]
 
 
 def row_tag(cluster: Cluster, row: Row) -> SharedTag | None:

@@ -92,6 +92,7 @@ def test_a_failed_rack_is_a_group_a_row_and_a_value_of_a_tag():
         "repeats": None,
         "lasts": True,
         "ending": None,
+        "over_by": None,
         "is_old": False,
         "bars": [[ms(-60), None]],
     }
@@ -137,16 +138,16 @@ def test_a_member_has_each_of_its_troubles_and_a_harmless_one_comes_last():
     assert troubles == [(loss["id"], "lossy"), (drained["id"], "planned")]
 
 
-def test_a_row_begins_with_its_first_incident_and_has_the_reason_and_the_ending_of_its_last():
+def test_a_row_begins_with_its_first_incident_and_has_the_ending_of_its_last():
     changes = [
-        change(-900, "trouble", "a", reason="first"),
+        change(-900, "trouble", "a", reason="why"),
         change(-800, "trouble-over", "a"),
-        change(-700, "trouble", "a", reason="last"),
+        change(-700, "trouble", "a", reason="why"),
         change(-600, "trouble-over", "a"),
         change(-600, "member-failed", "a"),
     ]
     _, row = sent([member("a", "failed", -600)], changes=changes)["timeline"]["ranges"]["all"]["rows"]
-    assert (row["since"], row["latest"], row["reason"], row["ending"]) == (ms(-900), ms(-700), "last", "failed")
+    assert (row["since"], row["latest"], row["reason"], row["ending"]) == (ms(-900), ms(-700), "why", "failed")
     assert (row["repeats"], row["lasts"]) == (2, False)
 
 
@@ -186,7 +187,7 @@ def test_the_record_of_a_member():
         "service_tags": [["service:web", "80:down:refused"]],
         "services": [{"name": "web", "id": "web", "port": 80, "state": "down", "reason": "refused", "tags": []}],
         "troubles": [{"group": found["groups"][0]["id"], "reason": "why", "advice": []}],
-        "earlier": [{"state": "failed", "start": ms(-90), "end": ms(-80), "reason": "silent"}],
+        "earlier": [{"state": "failed", "start": ms(-90), "end": ms(-80), "over_by": ms(-80), "reason": "silent"}],
         "ranks": {"state": 1, "address": 0, "services": 0, "tags": 0},
     }
     assert found["members"][1]["rtt"] is None

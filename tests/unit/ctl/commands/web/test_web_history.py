@@ -7,13 +7,15 @@ from math import inf
 import pytest
 
 from gossipd.ctl.commands.web import history
-from tests.support.web_readings import NOW, change, history_of, member, reading, trouble
+from tests.support.web_readings import NOW, change, history_of, instance_change, member, reading, trouble
+
+TIMES = ("start", "end", "over_by")
 
 
 def episodes(*readings, changes=(), fields=("state", "start", "end", "ending")):
     """Return the fields of each episode, with NOW as 0."""
     return [
-        tuple(getattr(one, field) - NOW if field in ("start", "end") else getattr(one, field) for field in fields)
+        tuple(getattr(one, field) - NOW if field in TIMES else getattr(one, field) for field in fields)
         for one in history_of(*readings, changes=changes).episodes
     ]
 
@@ -128,41 +130,24 @@ def test_a_trouble_that_lasts_has_no_ending_and_does_not_count_as_a_failure():
 
 
 @pytest.mark.parametrize(("start", "end"), [("trouble", "trouble-over"), ("isolated", "reconnected")])
-def test_the_end_of_a_trouble_belongs_to_the_latest_start_with_the_same_members(start, end):
+@pytest.mark.parametrize(("reason", "ends"), [("x", [-60, -80, -70]), ("changed", [-90, -60, -70])])
+def test_a_trouble_over_ends_its_members_trouble_with_that_reason_or_else_the_latest(start, end, reason, ends):
     changes = [
         change(-99, end, "a"),
         change(-90, start, "a", reason="x"),
         change(-80, start, "a", reason="y"),
-        change(-70, start, "a", "b", reason="z"),
-        change(-60, end, "a", reason="z"),
+        change(-70, start, "b", reason="x"),
+        change(-60, end, "a", reason=reason),
     ]
-    assert episodes(reading(), changes=changes, fields=("name", "start", "end")) == [
-        ("a", -90, -90),
-        ("a", -80, -60),
-        ("b", -70, -70),
+    assert episodes(reading(), changes=changes, fields=("end", "ending")) == [
+        (time, "over" if time == -60 else "unknown") for time in ends
     ]
-
-
-def test_the_end_of_a_trouble_prefers_the_latest_start_with_the_same_reason():
-    starts = [change(time, "trouble", "a", reason=reason) for time, reason in ((-90, "x"), (-80, "x"), (-70, "y"))]
-    changes = [*starts, change(-60, "trouble-over", "a", reason="x")]
-    assert episodes(reading(), changes=changes, fields=("start", "end")) == [(-90, -90), (-80, -60)]
 
 
 def test_a_trouble_ends_only_once():
     kinds = {-90: "trouble", -80: "trouble-over", -70: "trouble-over"}
     changes = [change(time, kind, "v") for time, kind in kinds.items()]
     assert episodes(reading(), changes=changes, fields=("start", "end")) == [(-90, -80)]
-
-
-@pytest.mark.parametrize(
-    ("start", "expected"), [(-99, [(-99, inf)]), (-79, [(-90, inf)]), (-78.5, [(-90, -80), (-78.5, inf)])]
-)
-def test_episodes_that_are_at_most_a_second_apart_are_one(start, expected):
-    changes = [change(-90, "trouble", "v"), change(-80, "trouble-over", "v")]
-    present = reading([member("v")], [trouble("loss", "v", since=start)])
-    assert episodes(present, changes=changes, fields=("start", "end")) == expected
-    assert history_of(present, changes=changes).episodes[-1].group_id == f"loss-{NOW + start:.0f}"
 
 
 @pytest.mark.parametrize(
@@ -232,11 +217,43 @@ def test_a_suspicion_is_remembered_unless_it_has_led_to_a_failure(status, expect
     assert episodes(victim("suspect", -5), victim(status, 1, at=2)) == [expected]
 
 
-@pytest.mark.parametrize(("status", "since", "end", "ending"), [("alive", -99, 0, "over"), ("failed", 1, 1, "failed")])
-def test_a_trouble_ends_when_it_was_last_seen_or_when_its_member_failed(status, since, end, ending):
+@pytest.mark.parametrize(("status", "since", "ending"), [("alive", -99, "over"), ("failed", 1, "failed")])
+def test_a_trouble_ends_between_two_readings(status, since, ending):
     before = reading([member("v")], [trouble("loss", "v", reason="lossy")])
-    found = episodes(before, victim(status, since, at=2), fields=("start", "end", "ending", "reason", "group_id"))
-    assert found[0] == (-60, end, ending, "lossy", None)
+    found = episodes(before, victim(status, since, at=2), fields=("start", "end", "over_by", "ending", "group_id"))
+    assert found[0] == (-60, 0, 2, ending, None)
+
+
+@pytest.mark.parametrize(
+    ("status", "since", "incarnation", "end", "over_by"),
+    [
+        ("alive", 60, 6, 60, 60),
+        ("alive", 60, 7, 0, 60),  # it may have returned, failed and returned again
+        ("alive", 4.5, 7, 4.5, 4.5),
+        ("alive", 5, 7, 0, 5),
+        ("alive", None, 6, 0, 120),
+        ("failed", 60, 6, 0, 60),
+    ],
+)
+def test_the_end_of_a_failure_while_no_page_was_open_is_exact_only_if_it_is_known(
+    status, since, incarnation, end, over_by
+):
+    readings = victim("failed", 0), victim(status, since, 120, incarnation)
+    assert episodes(*readings, fields=("end", "over_by", "ending"))[0] == (end, over_by, "over")
+
+
+def test_the_journal_supplies_the_end_that_the_server_has_missed():
+    changes = [change(0, "member-failed", "v"), change(8, "member-join", "v")]
+    changes += [change(8.5, "member-failed", "v"), change(19, "member-join", "v")]
+    readings = victim("failed", 0), victim("alive", 19, 120, 7)
+    assert episodes(*readings, changes=changes, fields=("start", "end", "over_by")) == [(0, 8, 8), (8.5, 19, 19)]
+
+
+@pytest.mark.parametrize(("logged", "end"), [(-70, -500), (-69, -69)])
+def test_an_end_that_a_restarted_daemon_logs_may_be_as_old_as_its_stop(logged, end):
+    changes = [change(-600, "member-failed", "v"), instance_change(-600, "w", "down"), change(-500, "stopped")]
+    changes += [change(-100, "started"), change(logged, "member-join", "v"), instance_change(logged, "w", "up")]
+    assert episodes(reading(), changes=changes, fields=("end", "over_by")) == [(end, logged)] * 2
 
 
 def test_an_episode_ends_whatever_becomes_of_those_before_it():

@@ -7,7 +7,7 @@ from math import inf
 import pytest
 
 from gossipd.ctl.commands.web.cluster import Cluster, State
-from gossipd.ctl.commands.web.history import Ending, Episode
+from gossipd.ctl.commands.web.episodes import Ending, Episode
 from gossipd.ctl.commands.web.timeline import Range, incidents_of, ranges_of, row_tag, rows_of
 from tests.support.web_readings import NOW, change, history_of, member, reading, trouble
 
@@ -26,7 +26,7 @@ def letters(items):
 def test_an_incident_spans_its_episodes():
     parts = [("a", -90, -30, "why"), ("b", -70, -10, "other"), ("c", -60, -20, "other")]
     (one,) = incidents_of(episodes(*part, reason=reason, ending=Ending.OVER)[0] for *part, reason in parts)
-    assert one == ("failed", {"a", "b", "c"}, NOW - 90, NOW - 60, NOW - 10, "over", "why", None)
+    assert one == ("failed", {"a", "b", "c"}, NOW - 90, NOW - 60, NOW - 10, "over", "why", None, NOW - 10)
 
 
 @pytest.mark.parametrize(
@@ -46,6 +46,27 @@ def test_an_incident_spans_its_episodes():
 def test_only_similar_episodes_that_began_together_are_one_incident(first, second, are_together):
     found = incidents_of(episodes("b", **{"start": 1} | second) + episodes("a", 0, **first))
     assert letters(found) == (["ab"] if are_together else ["a", "b"])
+
+
+@pytest.mark.parametrize(
+    ("parts", "expected"),
+    [
+        ([("a", 0, 8), ("a", 11, 19)], [("a", 0, 8), ("a", 11, 19)]),
+        ([("a", 0, 8), ("b", 11, 19)], [("a", 0, 8), ("b", 11, 19)]),
+        ([("a", 0, 11), ("b", 11, 19)], [("ab", 0, 19)]),
+        ([("ab", 0, 8), ("ab", 11, 19)], [("ab", 0, 8), ("ab", 11, 19)]),
+        ([("a", 0, 8), ("b", 1, 15), ("a", 11, 19)], [("ab", 0, 15), ("a", 11, 19)]),
+    ],
+)
+@pytest.mark.parametrize("state", ["failed", "suspect", "trouble"])
+def test_an_incident_does_not_span_a_recovery(state, parts, expected):
+    found = incidents_of(one for part in parts for one in episodes(*part, state, ending=Ending.OVER))
+    assert [("".join(sorted(one.names)), one.start - NOW, one.end - NOW) for one in found] == expected
+
+
+@pytest.mark.parametrize("fields", [{"ending": Ending.UNKNOWN}, {"ending": Ending.OVER, "unseen_s": 60}])
+def test_failures_whose_ends_were_not_seen_stay_together(fields):
+    assert letters(incidents_of(episodes("a", 0, 0, **fields) + episodes("b", 5, 5, **fields))) == ["ab"]
 
 
 def ranges(*lists, period_start=NOW - 3600, changes=()):
@@ -129,6 +150,21 @@ def test_the_row_of_a_member_that_flaps_keeps_the_place_of_its_first_failure():
 def test_a_row_does_not_repeat_if_its_latest_incident_has_only_some_of_the_members():
     (row,) = rows(episodes("ab", -900, -900, "joined"), episodes("a", -600, -600, "joined"))
     assert not row.repeats
+
+
+def test_a_row_does_not_repeat_if_an_earlier_incident_has_only_some_of_the_members():
+    (row,) = rows(episodes("a", -900, -900, "joined"), episodes("ab", -600, -600, "joined"))
+    assert not row.repeats
+
+
+def test_past_troubles_share_a_row_only_if_they_have_the_same_reason():
+    parts = [("a", -900, "down"), ("a", -800, "drained"), ("a", -700, "down"), ("b", -600, "full"), ("c", -500, "full")]
+    found = rows(*(episodes(name, start, start + 8, "trouble", reason=reason) for name, start, reason in parts))
+    assert [([one.reason for one in row.incidents], row.repeats) for row in found] == [
+        (["full", "full"], False),
+        (["drained"], False),
+        (["down", "down"], True),
+    ]
 
 
 def test_small_old_failures_share_a_row_while_they_last():

@@ -1,0 +1,162 @@
+"""The troubles on the timeline of `gossipctl web`: how many there were, what each was, and when and how it ended."""
+
+from __future__ import annotations
+
+from math import inf
+
+import pytest
+
+from tests.support.web_readings import change, instance_change, member, reading, trouble
+from tests.unit.ctl.commands.web.test_web_history import episodes
+
+REFUSED = "db is down: connection refused"
+TAGS = {"up": "80", "down": "80:down:refused", "drained": "80:drained"}
+
+
+def troubles(*readings, changes=(), fields=("start", "end", "over_by", "ending")):
+    return episodes(*readings, changes=changes, fields=fields)
+
+
+def db(state, at, since=None, incarnation=5, cause="outage"):
+    """Return a reading in which the only instance of db has a state, or is "removed"."""
+    tags = {"service:db": TAGS[state]} if state in TAGS else {}
+    record = trouble(cause, "v", since=since or at, reason=state, Services=["db"], Planned=state == "drained")
+    return reading([member("v", Tags=tags, Incarnation=incarnation)], [record] * (state in ("down", "drained")), at)
+
+
+def logged(*states):
+    """Return the entries for pairs of a time and a state."""
+    return [instance_change(time, "v", state, "refused" if state == "down" else None) for time, state in states]
+
+
+def lasting(start):
+    return start, inf, inf, "unknown"
+
+
+# Instances
+
+
+@pytest.mark.parametrize(
+    ("state", "ending"),
+    [("up", "over"), ("drained", "drained"), ("removed", "removed"), ("failed", "failed"), ("left", "unknown")],
+)
+def test_the_journal_has_an_instance_that_was_down_while_no_page_was_open(state, ending):
+    changes = [*logged((-90, "down")), instance_change(-85, "v", "down", "rising"), *logged((-82, state))]
+    assert troubles(reading(), changes=changes) == [(-90, -82, -82, ending)]
+    assert troubles(reading(), changes=changes, fields=("name", "reason")) == [("v", REFUSED)]
+
+
+def test_an_instance_that_awaits_its_first_check_has_not_failed():
+    assert troubles(reading(), changes=[instance_change(-9, "v", "down", "starting"), *logged((-8, "up"))]) == []
+
+
+def test_the_instances_of_one_service_share_an_episode_but_two_services_do_not():
+    steps = [(1, "down", "db@1"), (2, "down", "web"), (3, "down", "db@2"), (4, "up", "db@1"), (5, "up", "web")]
+    changes = [instance_change(time, "v", state, id=id) for time, state, id in [*steps, (6, "up", "db@2")]]
+    assert troubles(reading(at=9), changes=changes, fields=("start", "end")) == [(1, 6), (2, 5)]
+
+
+@pytest.mark.parametrize("changes", [[], logged((0, "down"), (9, "drained"))], ids=["no journal", "journal"])
+def test_a_failed_check_and_the_drain_that_follows_it_are_two_troubles(changes):
+    found = troubles(db("down", 0), db("drained", 10), db("up", 20), changes=changes, fields=("reason", "ending"))
+    assert found == [(REFUSED if changes else "down", "drained"), ("drained", "over")]
+
+
+@pytest.mark.parametrize(("last", "second"), [([], lasting(11)), ([db("up", 30)], (11, 19, 19, "over"))])
+def test_the_journal_separates_failures_that_the_daemon_dates_as_one(last, second):
+    changes = logged((0, "down"), (8, "up"), (11, "down"), *[(19, "up")] * len(last))
+    assert troubles(db("down", 0), db("down", 18, 0.1, 7), *last, changes=changes) == [(0, 8, 8, "over"), second]
+
+
+@pytest.mark.parametrize(("state", "ending"), [("up", "over"), ("removed", "removed")])
+def test_without_a_journal_an_end_is_only_known_to_lie_between_two_readings(state, ending):
+    assert troubles(db("down", 0), db(state, 600)) == [(0, 0, 600, ending)]
+
+
+@pytest.mark.parametrize(("incarnation", "expected"), [(5, [lasting(0)]), (7, [(0, 0, 9, "over"), lasting(9)])])
+def test_an_instance_stays_down_when_the_outage_begins_unless_its_tags_have_changed(incarnation, expected):
+    assert troubles(db("down", 0, cause="service"), db("down", 10, 9, incarnation)) == expected
+
+
+def test_an_instance_does_not_get_the_start_of_another_that_was_down_before():
+    def down(names, at):
+        return reading([member("v"), member("w")], [trouble("service", *names, Services=["db"])], at)
+
+    assert troubles(down("w", 0), down("vw", 2), down("vw", 4), fields=("name", "start")) == [("w", -60), ("v", 0)]
+
+
+@pytest.mark.parametrize(
+    ("present", "states", "expected"),
+    [
+        (db("down", 20, 11), [(0, "down"), (8, "up")], [(0, 8, 8, "over"), lasting(11)]),
+        (db("down", 20, 0.1), [(0, "down"), (8, "up")], [(0, 8, 8, "over"), lasting(8)]),
+        (db("down", 7.9, 0.1), [(0, "down"), (8, "up")], [lasting(0)]),
+        (db("up", 20), [(0, "down")], [(0, 0, 0, "unknown")]),
+    ],
+)
+def test_only_the_present_says_whether_a_trouble_lasts(present, states, expected):
+    assert troubles(present, changes=logged(*states)) == expected
+
+
+def test_an_instance_that_the_daemon_only_sums_up_is_still_down():
+    present = reading([member("v", Tags={"service:db": TAGS["down"]})], [trouble("service", "v", Services=["a", "db"])])
+    assert troubles(present, changes=logged((-70, "down"))) == [lasting(-70), lasting(-60)]
+
+
+def test_that_an_instance_keeps_failing_is_not_remembered():
+    assert troubles(reading([member("v")], [trouble("recurring", "v", Services=["db"])]), db("up", 2)) == []
+
+
+# Other troubles
+
+
+def lossy(at, since=-60, reason="lossy"):
+    return reading([member("v")], [trouble("loss", "v", since=since, reason=reason)], at)
+
+
+def test_a_trouble_ends_although_its_member_has_another():
+    both = reading([member("v")], [trouble("loss", "v"), trouble("disk", "v", since=-30)])
+    assert troubles(both, lossy(2)) == [lasting(-60), (-30, 0, 2, "over")]
+
+
+@pytest.mark.parametrize("reason", ["lossy", "changed"])
+def test_the_journal_and_the_present_have_one_episode_for_a_trouble_and_keep_others_apart(reason):
+    changes = [change(-58, "trouble", "v", reason="full"), change(-56, "trouble", "v", reason=reason)]
+    changes.append(change(-40, "trouble-over", "v", reason="full"))
+    found = troubles(lossy(0), changes=changes, fields=("start", "end", "reason"))
+    assert found == [(-60, inf, "lossy"), (-58, -40, "full")]
+
+
+@pytest.mark.parametrize(("end", "count"), [(8, 1), (8.1, 2)])
+def test_a_trouble_whose_reason_has_changed_is_recognized_by_its_end(end, count):
+    changes = [change(-56, "trouble", "v", reason="old"), change(end, "trouble-over", "v", reason="lossy")]
+    assert len(troubles(lossy(0), db("up", 2), changes=changes)) == count
+
+
+@pytest.mark.parametrize(
+    "entries",
+    [
+        [(-60, "trouble", "v"), (-50, "trouble", "vw"), (-50, "trouble-over", "v"), (-9, "trouble-over", "vw")],
+        [(-60, "trouble", "v"), (-50, "trouble", "w"), (-9, "trouble-over", "vw")],
+        [(-60, "trouble", "v"), (-55, "started", ""), (-50, "trouble", "vw"), (-9, "trouble-over", "vw")],
+    ],
+    ids=["the whole group is logged again", "only the new member is logged", "the daemon restarts"],
+)
+def test_a_trouble_that_is_logged_again_is_one_episode(entries):
+    changes = [change(time, kind, *names, reason="lossy") for time, kind, names in entries]
+    assert troubles(reading(), changes=changes, fields=("name", "start", "end")) == [("v", -60, -9), ("w", -50, -9)]
+
+
+@pytest.mark.parametrize(
+    ("later", "expected"),
+    [
+        ([], (-60, 0, 2, "unknown")),
+        ([db("up", 10)], (-60, 0, 10, "over")),
+        ([lossy(10, since=8)], lasting(-60)),
+        ([lossy(10, since=8), db("up", 12), db("up", 14)], (-60, 10, 12, "over")),
+    ],
+)
+def test_a_trouble_is_not_over_because_the_node_cannot_see_the_cluster(later, expected):
+    starting = reading([member("v")], [trouble("starting", since=1)], 2)
+    found = troubles(lossy(0), starting, *later, fields=("name", "start", "end", "over_by", "ending"))
+    assert [one[1:] for one in found if one[0] == "v"] == [expected]
