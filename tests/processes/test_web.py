@@ -21,10 +21,11 @@ from gossipd.ctl.commands.web.page import render_page
 from gossipd.model.ranges import name_order
 from tests.support.browser import DOWN, END, ENTER, ESCAPE, HOME, PAGE_DOWN, TAB
 from tests.support.fleet import MARKUP_NAMES, MARKUP_TAGS, OLD_CRASH_AGES_S, Fleet
-from tests.support.processes import wait_until
+from tests.support.processes import Lab, wait_until
+from tests.support.web_journal import Journal
 from tests.support.web_links import forward, listening, show_link
 from tests.support.web_page import Page, serving
-from tests.support.web_readings import NOW, change, member, trouble
+from tests.support.web_readings import NOW, change, instance_change, member, trouble
 from tests.support.web_scene import RESTART_COMMAND, Scene
 from tests.unit.ctl.daemon import running_fake_daemon
 from tests.unit.daemon.rpc.fakes import NEW_JOB, a_job
@@ -188,9 +189,12 @@ def test_each_job_shows_its_state_and_its_last_runs(blank, tmp_path):
     blank.resize(400, 700)
     backup, report = blank.texts("#jobs li")
     assert re.fullmatch(
-        "backup: failed · last success .+ on alpha · last start .+ · last failure .+ on <i>b .*", backup
+        "▲backup: failed · last success .+ on alpha · last start .+ · last failure .+ on <i>b .*", backup
     )
-    assert report == "report: not run · 2 members can run it"
+    assert report == "○report: not run · 2 members can run it"
+    color = "return getComputedStyle(document.querySelector(arguments[0])).color"
+    assert blank.texts("#jobs .trouble") == ["▲", "failed"]
+    assert blank.run(color, "#jobs b.trouble") != blank.run(color, "#jobs b")
     assert_legible(blank)
 
 
@@ -504,6 +508,84 @@ def test_the_timeline_says_how_each_incident_has_ended(blank, tmp_path):
     assert "No journal entries are available" in blank.text_of("#timeline .note")
 
 
+def test_the_timeline_gives_a_length_only_as_far_as_it_is_known(blank, tmp_path):
+    scene = three_members(trouble("loss", "beta", since=0, reason="lossy"), trouble("disk", "gamma", reason="full"))
+    scene.changes += [
+        instance_change(-900, "alpha", "down", "refused"),
+        instance_change(-892, "alpha", "drained"),
+        instance_change(-800, "alpha", "down", "timeout"),
+        instance_change(-799.5, "alpha", "up"),
+        change(-700, "trouble", "alpha", reason="slow"),
+        change(-600, "trouble", "alpha", reason="late"),
+        change(-592, "trouble-over", "alpha", reason="late"),
+        change(-589, "trouble", "beta", reason="late"),
+        change(-581, "trouble-over", "beta", reason="late"),
+    ]
+    scene.data()
+    scene.at += 600
+    scene.troubles.clear()
+    show(blank, scene, tmp_path, since="1h")
+    assert blank.texts("#timeline .when") == [
+        "late, between 11:50:00 and 11:50:11",
+        "lossy, at 12:00:00, over by 12:10:00",
+        "full, at 11:59:00, over by 12:10:00, after at least 1 min",
+        "slow, at 11:48:20, end unknown",
+        "db is down: the check timed out, at 11:46:40, over after less than a second",
+        "db is down: connection refused, at 11:45:00, drained after 8 s",
+    ]
+    blank.click(row("gamma"))
+    assert blank.texts("#details dd")[-1] == "11:59:00 trouble for at least 1 min: full"
+
+
+# Links
+
+
+def copied_link(page: Page) -> str:
+    """Click on the button for the link, and return what the browser has put on the clipboard."""
+    page.click("#copy-link")
+    page.wait_for("#copy-link", "Copied")
+    page.run("document.body.append(window.sink = document.createElement('input')); sink.focus()")
+    page.devtools("Input.dispatchKeyEvent", type="keyDown", commands=["paste"])
+    return str(page.run("sink.remove(); return sink.value"))
+
+
+@pytest.mark.parametrize("mode", ["table", "map"])
+@pytest.mark.parametrize("width", [400, 1280])
+def test_a_link_restores_the_filters_and_shows_the_open_member(page, scene, width, mode):
+    page.resize(width, 800)
+    page.click(".group .shared .tag")
+    page.run("changeView({search: 'ip-', mode: arguments[0]})", mode)
+    page.click(".group .name:nth-child(7)")
+    (name,) = page.texts("#details h3")
+    link = copied_link(page)
+    page.open("about:blank")
+    page.open(link)
+    assert page.texts("#details h3") == [name] and page.is_in_window("#details")
+    assert page.texts("#count, #active .chip") == ["25 of 300", "rack=r7×"]
+    assert page.run("return [search.value, view.mode]") == ["ip-", mode]
+    page.type(ESCAPE)
+    assert page.texts("#details") == [] and "member=" not in page.run("return location.href")
+
+
+@pytest.mark.parametrize("name", [HOSTILE, "a&tag=b #%41+*.", "__proto__", "a\u202eb", "東京"], ids=ascii)
+def test_a_link_keeps_any_name_as_text_and_drops_the_query(blank, scene, tmp_path, name):
+    scene.members[name] = member(name)
+    show(blank, scene, tmp_path)
+    url = (tmp_path / "page.html").as_uri()
+    blank.open(f"{url}?signature=secret")
+    blank.run("revealDetails(arguments[0])", name)
+    title, link = blank.text_of("#details h3"), copied_link(blank)
+    assert re.fullmatch(re.escape(url) + r"#member=[\w%+.-]*[a-zA-Z0-9]", link)
+    blank.open("about:blank")
+    blank.open(link)
+    assert blank.texts("#details h3") == [title] and blank.is_in_window("#details")
+    del scene.members[name]
+    show(blank, scene, tmp_path)
+    blank.open(link)
+    blank.wait_for("#notice", f"a member that is not listed: {title}")
+    assert blank.texts("#details, main img, main script") == []
+
+
 # Snapshots
 
 
@@ -514,6 +596,17 @@ def test_a_snapshot_says_so_with_its_date_and_time_zone(blank, scene, tmp_path):
     assert blank.tab()[0].startswith(expected) and expected in blank.text_of("header")
     assert blank.is_in_window("#notice") and "2 min" in blank.text_of(".group .when")
     assert "This is a snapshot from" in blank.text_of("noscript")
+
+
+def test_without_javascript_a_snapshot_names_the_troubles(blank, scene, tmp_path):
+    blank.devtools("Emulation.setScriptExecutionDisabled", value=True)
+    try:
+        show(blank, scene, tmp_path)
+    finally:
+        blank.devtools("Emulation.setScriptExecutionDisabled", value=False)
+    rack, crashes = blank.texts("noscript li")
+    assert rack.endswith(", ".join(scene.rack())) and crashes.startswith("gossipd is not running (since ")
+    assert blank.is_in_window("noscript li") and blank.texts("#page *") == []
 
 
 # Updates
@@ -647,13 +740,98 @@ def test_the_page_follows_a_daemon_whose_rack_fails_and_that_hangs_dies_and_rest
         wait_until(lambda: "has not responded" not in blank.run("poll(); return notice.textContent"), "a new reason")
         assert_unknown(blank, "no data from the daemon")
         assert "3 failed" not in blank.text_of("header")
-        blank.open(url)
+        blank.open(f"{url}#member={fleet.daemon.name}")
         assert_unknown(blank, "no data from the daemon")
         fleet.daemon.start()
         blank.wait_for("#members", "alive")
+        assert blank.texts("#details h3") == [fleet.daemon.name], "a link waits for the first data"
         process.kill()
         blank.run("poll()")
         assert_unknown(blank, "The server cannot be reached")
+
+
+def test_the_timeline_tells_two_failed_checks_and_a_drain_apart_with_a_real_journal(blank):
+    def rows() -> list[str]:
+        blank.run("poll()")
+        texts = [text for text in blank.texts("#timeline .row") if re.search("service db|db is ", text)]
+        return [re.sub(r"\d+ \w+ \d\d:\d\d|[\d:]{8}", "TIME", text) for text in texts]
+
+    def wait_for_entries(**counts: int) -> None:
+        wait_until(lambda: all(journal.count(kind.replace("_", "-")) == counts[kind] for kind in counts), str(counts))
+
+    with Lab() as lab:
+        journal, watcher, db = Journal(lab), lab.gossipd("watcher"), lab.gossipd("db1")
+        broken = lab.directory / "broken"
+        db.config.write_text(f'[[service]]\nname = "db"\nport = 5432\nrun = "test ! -e {broken}"\n')
+        journal.connect(watcher)
+        db.start()
+        wait_until(lambda: db.members()["db1"].tags.get("service:db") == "5432", "the first check")
+        watcher.start([db.gossip])
+        wait_for_entries(member_join=2)
+        environment = {"GOSSIPCTL_RPC": watcher.client_address}
+        with serving(environment | journal.environment) as (_, url):
+            marks = [time()]
+            for count in (1, 2):  # No page is open.
+                broken.touch()
+                wait_for_entries(outage=count, member_update=2 * count - 1)
+                marks.append(time())
+                broken.unlink()
+                wait_for_entries(outage_over=count, member_update=2 * count)
+                marks.append(time())
+            assert db.ctl("tags", "set", "drain=yes")[0] == 0
+            wait_for_entries(outage=3)
+            blank.open(f"{url}#range=period")
+            expected = [
+                "✕service dbno instance up 3 times, now since TIME",
+                "▲db1db is drained; no instance is up, since TIME",
+                "▲db1db is down: the check exited with status 1, 2 times, last at TIME",
+            ]
+            wait_until(lambda: rows() == expected, lambda: str(rows()))
+            found = blank.run("return latest.timeline.ranges.period.rows.find(row => /^db is down/.test(row.reason))")
+            bars = [time_ms / 1000 for bar in found["bars"] for time_ms in bar]
+            assert all(marks[i] <= moment <= marks[i + 1] for i, moment in enumerate(bars)) and len(bars) == 4
+
+
+def test_a_copied_link_works_on_another_site_only_for_whoever_has_the_key_and_clicks(live, server):
+    def shown() -> str:
+        return live.run("return document.body?.innerText ?? ''")
+
+    live.click("#states button")
+    live.click(row("beta"))
+    link = copied_link(live)
+    origin, _, key = server[1].partition("?k=")
+    assert link == f"{origin}#state=trouble&member=beta"
+
+    def assert_restored() -> None:
+        live.wait_for("#details h3", "beta")
+        assert live.rows() == ["beta"] and live.run("return location.href") == link
+
+    # The page is on 127.0.0.1, so localhost is another site.
+    with listening(lambda connection: show_link(connection, link)) as port:
+        chat = f"http://localhost:{port}/"
+        live.open(chat)
+        live.click("a")
+        assert_restored()
+        live.reload()
+        assert_restored()
+        live.back()
+        wait_until(lambda: shown() == "chat", shown)
+
+        open_after(live, "if (location.hostname === 'localhost') onload = () => document.links[0].click()", chat)
+        wait_until(lambda: shown() == "Show the cluster", shown)
+        assert live.texts("a[data-automatic]") == []
+        live.click("a")
+        assert_restored()
+
+        live.open(chat)
+        live.devtools("Network.clearBrowserCookies")
+        live.click("a")
+        wait_until(lambda: shown().startswith("Open the whole URL"), shown)
+
+        live.open(chat)
+        live.run("document.links[0].search = arguments[0]", f"k={key}")
+        live.click("a")
+        assert_restored()
 
 
 def test_a_link_on_another_site_opens_the_page_through_a_tunnel_and_leaves_no_key_behind(blank, server):

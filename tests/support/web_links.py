@@ -6,6 +6,7 @@ import select
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from html import escape
 from socketserver import ThreadingTCPServer
 from threading import Thread
 
@@ -40,4 +41,4 @@ def forward(near: socket.socket, port: int) -> None:
 
 def show_link(connection: socket.socket, url: str) -> None:
     connection.recv(65536)
-    connection.sendall(f'HTTP/1.0 200 OK\r\nContent-Type: text/html\r\n\r\n<a href="{url}">chat</a>'.encode())
+    connection.sendall(f'HTTP/1.0 200 OK\r\nContent-Type: text/html\r\n\r\n<a href="{escape(url)}">chat</a>'.encode())

@@ -83,6 +83,7 @@ async function poll() {
   connection.isPolling = false;
   connection.timer = setTimeout(poll, document.hidden ? POLL_HIDDEN_MS : POLL_MS);
   connection.failure = failure;
+  const hadData = latest !== null;
   if (data) {
     try {
       accept(data);
@@ -92,7 +93,8 @@ async function poll() {
       reportError(error);
     }
   }
-  draw();
+  if (hadData) draw();
+  else showViewOfUrl(latest); // only data shows whether its member and its trouble exist
 }
 
 function startPolling() {

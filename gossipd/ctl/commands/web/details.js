@@ -16,26 +16,50 @@ function toggleDetails(name, opener, inTable) {
   if (view.selected?.opener === opener) return closeDetails();
   const {top} = opener.getBoundingClientRect();
   view.selected = {name, opener, inTable, member: null};
+  saveView();
   draw();
   scrollBy(0, opener.getBoundingClientRect().top - top); // other details may have closed above it
-  const details = document.getElementById("details");
+  focusDetails();
+}
+
+function focusDetails() {
+  const {opener, inTable} = view.selected,
+    details = document.getElementById("details");
   (inTable ? opener : details).focus({preventScroll: true});
   details.scrollIntoView({block: "nearest"});
   if (inTable) opener.scrollIntoView({block: "nearest"});
+}
+
+// Opens the details of a member that nothing was clicked for, and brings them into the window.
+function revealDetails(name) {
+  const inTable = view.mode !== "map",
+    section = document.getElementById("members"),
+    title = document.getElementById("members-title");
+  // The table has a row for the selected member, whatever the filters and the scroll position are.
+  view.selected = {name, opener: title, inTable, member: null};
+  if (inTable) draw();
+  const opener = [...section.querySelectorAll("[data-name]")].find(one => one.getAttribute("data-name") === name);
+  view.selected.opener = opener ?? title;
+  view.selected.opener.scrollIntoView({block: "center"});
+  draw();
+  focusDetails();
 }
 
 function closeDetails() {
   const {opener} = view.selected;
   const neighbors = opener.isConnected ? neighborsOf(opener) : [];
   view.selected = null;
+  saveView();
   draw();
   restoreFocus(opener, neighbors);
 }
 
 function closePopoverOnClickOutside({target}) {
   const {selected} = view;
-  if (!selected || selected.inTable || selected.opener.contains(target) || target.closest("#details")) return;
+  if (!selected || selected.inTable || selected.opener.contains(target)) return;
+  if (target.closest("#details, #copy-link")) return;
   view.selected = null;
+  saveView();
   draw();
 }
 
@@ -137,13 +161,13 @@ function detailsView(cluster, doubt) {
       earlier.length > 0 &&
         field(
           "Earlier",
-          earlier.map(({state, start, end, reason}) =>
+          earlier.map(({state, start, end, over_by, reason}) =>
             h(
               "div",
               {},
               h("span", {class: "dim"}, `${formatMoment(start, now)} `),
               state,
-              end - start >= SECOND && ` for ${formatDuration(end - start)}`,
+              end - start >= SECOND && ` for ${formatLength(start, end, over_by)}`,
               reason && `: ${printable(reason)}`,
             ),
           ),

@@ -60,8 +60,15 @@ function headerView(cluster, doubt, {level, headline}) {
         {id: "source"},
         h("span", {class: "node", title: printable(cluster.node)}, `Seen from ${labelOf(cluster, cluster.node)} · `),
         source,
+        copyLinkButton(),
       ),
   );
+}
+
+function copyLinkButton() {
+  const link = linkToView(),
+    title = "Copy a link with the filters and the open member. It does not contain the page's key.";
+  return h("button", {id: "copy-link", title, onclick: () => copy(link)}, copyResult(link) || "Copy link");
 }
 
 function noticeView(cluster, doubt) {
@@ -74,7 +81,11 @@ function noticeView(cluster, doubt) {
       h("b", {}, "This is a snapshot, which does not update. "),
       `It shows the cluster at ${formatFullTime(cluster.now)}, and all ages are counted from then.`,
     );
-  if (!doubt) return snapshot && h("div", {id: "notice"}, snapshot);
+  const unlisted =
+    view.unlisted &&
+    !cluster?.byName.has(view.unlisted) &&
+    h("p", {}, "The link is to a member that is not listed: ", h("bdi", {class: "name"}, printable(view.unlisted)));
+  if (!doubt) return (snapshot || unlisted) && h("div", {id: "notice"}, snapshot, unlisted);
   let consequence = "The page keeps trying, and recovers by itself.";
   if (!doubt.isStale) consequence = "What this node last knew about the other members may be out of date.";
   else if (cluster)
@@ -83,6 +94,7 @@ function noticeView(cluster, doubt) {
     "div",
     {id: "notice"},
     snapshot,
+    unlisted,
     h("p", {}, h("b", {}, doubt.reason), " ", h("span", {}, consequence)),
     adviceView(doubt.advice ?? []),
   );

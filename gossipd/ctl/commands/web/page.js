@@ -81,7 +81,6 @@ function start() {
     connection.serverTime = data.now;
     connection.failure = daemonFailure(data.error);
   }
-  loadView(latest);
   if (data.live) startPolling();
   document.addEventListener("keydown", handleKey);
   document.addEventListener("focusin", moveTabStop);
@@ -91,11 +90,8 @@ function start() {
   addEventListener("scroll", drawNearRows);
   addEventListener("beforeprint", () => drawForPrinting(true));
   addEventListener("afterprint", () => drawForPrinting(false));
-  addEventListener("hashchange", () => {
-    loadView(latest);
-    draw();
-  });
-  draw();
+  addEventListener("hashchange", () => showViewOfUrl(latest));
+  showViewOfUrl(latest);
   // The header stays at the top of the window, and whatever scrolls into view must stay below it.
   const header = document.querySelector("header");
   new ResizeObserver(() => document.documentElement.style.setProperty("--header", `${header.offsetHeight}px`)).observe(

@@ -3,6 +3,10 @@
 The page embeds the initial data, and polls /data for updates. Other local users are kept out by a random key in the
 URL, which the first request exchanges for a cookie. The browser may be at the far end of `ssh -L`, so the server does
 not know the port, or even the loopback address, by which it is reached.
+
+A link to a view has no key, and its filters are in the fragment, which browsers do not send. It works for whoever has
+the cookie. A browser withholds that from a navigation that began on another site, also after a redirect, so such a
+request gets a page without data that begins a new navigation.
 """
 
 from __future__ import annotations
@@ -19,7 +23,7 @@ from gossipd.client.blocking import ClientError
 from gossipd.ctl.commands.web.bounded_http import BoundedHandler, BoundedServer
 from gossipd.ctl.commands.web.data import error_data
 from gossipd.ctl.commands.web.feed import Feed, compress
-from gossipd.ctl.commands.web.page import render_page
+from gossipd.ctl.commands.web.page import render_forwarding_page, render_page
 from gossipd.model.loopback_host import LOOPBACK_HOST
 
 HOST = "127.0.0.1"
@@ -27,19 +31,19 @@ KEY_BYTES = 16
 PROTECTIVE_HEADERS = {
     "Cache-Control": "no-store",
     "Content-Security-Policy": "frame-ancestors 'none'",  # the page's own policy cannot say this
+    "Cross-Origin-Opener-Policy": "same-origin",  # a site that opens the page keeps no handle to its window
     "Cross-Origin-Resource-Policy": "same-origin",
     "Referrer-Policy": "no-referrer",
     "X-Content-Type-Options": "nosniff",
     "X-Frame-Options": "DENY",
 }
-# A browser withholds a SameSite=Strict cookie from a navigation that began on another site, also after a redirect. This
-# page begins a new navigation, which replaces it in the history.
-FORWARDING_PAGE = (
-    '<!doctype html><meta name="color-scheme" content="light dark"><meta http-equiv="refresh" content="0; url=/">'
-    '<link rel="icon" href="data:,"><title>gossipd</title><a href="/">Show the cluster</a>'
-)
+# Forwarding leads here, and then to "/". From "/" directly, the browser would only move to the fragment.
+FORWARDING_PATH = "/open"
 NOT_LOOPBACK = "This page is served only as localhost, 127.0.0.1 or [::1]. From another machine, use ssh -L."
-NO_KEY = "Open the whole URL that gossipctl web printed. Its key is different each time the command is started."
+NO_KEY = (
+    "Open the whole URL that gossipctl web printed. Its key is different each time the command is started. "
+    "Links that were copied from the page then work in this browser."
+)
 
 
 class Server(BoundedServer):
@@ -72,7 +76,9 @@ class RequestHandler(BoundedHandler):
             self.server.last_request_at = monotonic()
             self._exchange_key(host["port"] or "80")
         elif not self._has_key(cookie.partition("=")[2].strip() for cookie in cookies):
-            self._reply(403, NO_KEY)
+            self._refuse(path)
+        elif path == FORWARDING_PATH:
+            self._reply(303, "", Location="/")
         elif path not in ("/", "/data"):
             self._reply(404, "There is only one page.")
         else:
@@ -90,14 +96,28 @@ class RequestHandler(BoundedHandler):
         is_foreign = self.headers["Sec-Fetch-Site"] in ("cross-site", "same-site")
         return is_foreign and self.headers.get("Sec-Fetch-Dest", "document") != "document"
 
+    def _may_come_from_elsewhere(self) -> bool:
+        """Return True if the browser says that the request began on another site, or is too old to say."""
+        site = self.headers["Sec-Fetch-Site"]
+        return site == "cross-site" or (site is None and "text/html" in self.headers.get("Accept", ""))
+
+    def _refuse(self, path: str) -> None:
+        """Reply to a request without the key. If the cookie may only have been withheld, offer a new navigation.
+
+        That begins by itself only after a click, so a script on another site cannot make the browser load the page.
+        """
+        if path == "/" and self._may_come_from_elsewhere():
+            is_clicked = self.headers["Sec-Fetch-User"] == "?1"
+            self._reply(403, render_forwarding_page(FORWARDING_PATH, is_automatic=is_clicked), "text/html")
+        else:
+            self._reply(403, NO_KEY)
+
     def _exchange_key(self, browser_port: str) -> None:
         """Set the cookie, and send the browser to the URL without the key."""
         # Browsers share cookies between the ports of a host, so each tunnel needs a name of its own.
         cookie = f"gossipd_{browser_port}={self.server.key}; HttpOnly; SameSite=Strict; Path=/"
-        site = self.headers["Sec-Fetch-Site"]
-        is_older_browser = site is None and "text/html" in self.headers.get("Accept", "")
-        if site == "cross-site" or is_older_browser:
-            self._reply(200, FORWARDING_PAGE, "text/html", Set_Cookie=cookie)
+        if self._may_come_from_elsewhere():
+            self._reply(200, render_forwarding_page(FORWARDING_PATH, is_automatic=True), "text/html", Set_Cookie=cookie)
         else:
             self._reply(303, "", Location="/", Set_Cookie=cookie)
 

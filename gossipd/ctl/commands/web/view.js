@@ -1,4 +1,4 @@
-// What the user has chosen to see. The filters, the order and the view are also kept in the fragment of the URL.
+// What the user has chosen to see. The fragment of the URL has the filters, the order, the view and the open member.
 "use strict";
 
 const NO_FILTERS = {search: "", state: "", service: "", trouble: "", tags: []};
@@ -8,25 +8,48 @@ const view = {
   ...VIEW_DEFAULTS,
   selected: null, // {member or name, opener, inTable} while details are open
   expanded: new Map(), // whether each part that can be opened is open, by an ID
+  unlisted: "", // the member that the URL names, if there is no such member
   copied: null, // {text, succeeded} for a moment after a copy
 };
 
-function loadView(cluster) {
+// Draws the view that the URL describes.
+function showViewOfUrl(cluster) {
   const parameters = new URLSearchParams(location.hash.slice(1));
   for (const [name, value] of Object.entries(VIEW_DEFAULTS)) view[name] = parameters.get(name) ?? value;
   view.tags = [...new Set(parameters.getAll("tag"))];
   if (!Object.hasOwn(MARKS, view.state)) view.state = "";
   // An unknown ID does not show that the trouble is over, because the ID depends on when the server first saw it.
   if (!cluster?.groupsById.has(view.trouble)) view.trouble = "";
+  const name = parameters.get("member"),
+    isListed = cluster?.byName.has(name);
+  view.unlisted = cluster && name && !isListed ? name : "";
+  view.selected = null;
+  draw();
+  if (isListed) revealDetails(name);
 }
 
-function saveView() {
+function viewFragment() {
   const parameters = new URLSearchParams(view.tags.map(tag => ["tag", tag]));
   for (const [name, value] of Object.entries(VIEW_DEFAULTS)) {
     if (name !== "tags" && view[name] !== value) parameters.set(name, view[name]);
   }
+  if (view.selected) parameters.set("member", view.selected.name);
+  // Chat programs take these characters for markup, or for the punctuation after a link.
+  return parameters.toString().replace(/\*|[._-]$/g, character => `%${character.charCodeAt(0).toString(16)}`);
+}
+
+// Returns a URL for the view. It has neither the query nor a password, with which a snapshot may have been opened.
+function linkToView() {
   const url = new URL(location.href);
-  url.hash = parameters.toString();
+  url.username = url.password = url.search = "";
+  url.hash = viewFragment();
+  return url.href;
+}
+
+function saveView() {
+  view.unlisted = "";
+  const url = new URL(location.href);
+  url.hash = viewFragment();
   try {
     history.replaceState(null, "", url);
   } catch {

@@ -62,8 +62,10 @@ function adviceView(parts) {
   );
 }
 
+const copyResult = text => view.copied?.text === text && (view.copied.succeeded ? "Copied" : "Not copied");
+
 function copyButton(text, what) {
-  const result = view.copied?.text === text && (view.copied.succeeded ? "Copied" : "Not copied");
+  const result = copyResult(text);
   return h(
     "button",
     {class: "copy", "aria-label": result || `Copy ${what}`, onclick: () => copy(text)},

@@ -18,12 +18,13 @@ import pytest
 
 from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.commands.web import bounded_http, command, feed
-from gossipd.ctl.commands.web.server import FORWARDING_PAGE, Server
+from gossipd.ctl.commands.web.server import NO_KEY, Server
 from tests.support.processes import GOSSIPCTL, ROOT, WAIT_S
 from tests.support.screens import assert_screen
 from tests.support.web_readings import history_of, reading
 
 CLICKED_ELSEWHERE = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "document"}
+AUTOMATIC = '<a href="/open" data-automatic>'
 
 
 @pytest.fixture
@@ -78,8 +79,31 @@ def test_the_key_is_exchanged_for_a_strict_cookie_named_after_the_port_of_the_tu
 @pytest.mark.parametrize("headers", [CLICKED_ELSEWHERE, {"Accept": "text/html,*/*"}], ids=["says so", "cannot say"])
 def test_a_browser_that_may_come_from_another_site_is_forwarded_by_a_page(server, headers):
     status, received, body = get(server, f"/?k={server.key}", **headers)
-    assert (status, body) == (200, FORWARDING_PAGE)
+    assert status == 200 and AUTOMATIC in body and server.key not in body
     assert "SameSite=Strict" in received["Set-Cookie"] and received["Referrer-Policy"] == "no-referrer"
+
+
+@pytest.mark.parametrize(
+    ("headers", "is_automatic"),
+    [
+        (CLICKED_ELSEWHERE | {"Sec-Fetch-User": "?1"}, True),
+        (CLICKED_ELSEWHERE, False),
+        ({"Accept": "text/html"}, False),
+    ],
+    ids=["clicked", "opened by a script", "cannot say"],
+)
+def test_a_link_without_the_key_is_forwarded_only_after_a_click_and_gets_nothing(server, headers, is_automatic):
+    status, received, body = get(server, "/", **headers)
+    assert (status, received["Set-Cookie"], server.last_request_at) == (403, None, 0)
+    assert '<a href="/open"' in body and (AUTOMATIC in body) == ("refresh" in body) == is_automatic
+    assert server.key not in body and "alpha" not in body
+
+
+def test_forwarding_ends_at_the_page_or_without_the_cookie_at_an_explanation(server):
+    status, headers, _ = get(server, "/open", Cookie=cookie(server))
+    assert (status, headers["Location"]) == (303, "/")
+    for headers in ({"Sec-Fetch-Site": "same-origin"}, {"Accept": "text/html"}, CLICKED_ELSEWHERE):
+        assert get(server, "/open", **headers)[::2] == (403, NO_KEY)
 
 
 @pytest.mark.parametrize("site", ["none", "same-origin", "same-site"])
@@ -97,6 +121,7 @@ def test_the_cookie_opens_the_page_and_its_data_and_keeps_the_server_running(ser
         "Content-Length": str(len(body.encode())),
         "Cache-Control": "no-store",
         "Content-Security-Policy": "frame-ancestors 'none'",
+        "Cross-Origin-Opener-Policy": "same-origin",
         "Cross-Origin-Resource-Policy": "same-origin",
         "Referrer-Policy": "no-referrer",
         "X-Content-Type-Options": "nosniff",

@@ -15,7 +15,9 @@ from pathlib import Path
 import pytest
 
 from gossipd.ctl.commands.web import page as page_module
+from gossipd.ctl.commands.web.data import page_data
 from gossipd.ctl.commands.web.saving import save
+from tests.support.web_readings import history_of, member, reading, trouble
 from tests.unit.daemon.rpc.fakes import a_member
 
 
@@ -59,6 +61,23 @@ def test_a_page_without_scripts_lists_printable_names_with_the_failed_ones_first
         "alpha",
         "beta",
         "gamma",
+    ]
+
+
+def test_a_page_without_scripts_names_each_trouble_as_text():
+    members = [member("a"), member("<b>", "failed", -60), member("c")]
+    troubles = [
+        trouble("crash", "<b>", reason="gossipd is not running"),
+        trouble("outage", "<b>", Services=["db"]),
+        trouble("disk", reason="<i>full\x1b"),
+        trouble("drained", "a", "c", reason="web is drained"),
+    ]
+    page = page_module.render_page(page_data(history_of(reading(members, troubles)), live=False))
+    items = re.findall("<li>(.*?)</li>", page.partition("<noscript>")[2].partition("</noscript>")[0])
+    assert [re.sub(r"\d{4}-\d\d-\d\d [\d:]{8} [^)]+", "TIME", item) for item in items] == [
+        "<b>&lt;i&gt;full\\x1b</b> (since TIME): this machine",
+        "<b>gossipd is not running</b> (since TIME): &lt;b&gt;; 1 service is down as a result: db",
+        "<b>web is drained</b> (harmless, since TIME): a, c",
     ]
 
 
