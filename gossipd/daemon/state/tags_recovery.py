@@ -18,7 +18,7 @@ from gossipd.model.health.troubles import TroubleCause
 from gossipd.model.services.tags import (
     DRAIN_ALL,
     LABELS_TAG,
-    RETIRED_PREFIX,
+    PASSING_PREFIXES,
     SERVICE_PREFIX,
     TAGS_PREFIX,
     YES,
@@ -75,7 +75,7 @@ def recover_tags(
     configured = config.serf_config().tags
     managed = config.managed_tags()
     if copy is not None:
-        tags = {key: value for key, value in copy.items() if not key.startswith(RETIRED_PREFIX)}
+        tags = {key: value for key, value in copy.items() if not key.startswith(PASSING_PREFIXES)}
         tags.pop(LABELS_TAG, None)  # The labels may have left the settings, and could then never be fetched.
         # A drain changes the published value of a service's tag, which must not outlast the drain.
         tags |= service_tags(one.with_reason("") for one in announced_instances(copy) if has_drain(copy, one.service))
