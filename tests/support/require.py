@@ -27,6 +27,7 @@ EXTRA_PATH = ":".join(
             for directory in (
                 "serf/usr/bin",
                 "avahi/usr/sbin",
+                "nscd/usr/sbin",
                 "resolved/lib/systemd",
                 "resolved/usr/lib/systemd",
                 "recipes/usr/sbin",
