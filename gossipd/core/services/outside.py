@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gossipd.core.services.name_tags import host_name_of, server_label
 from gossipd.core.swim.table import Member
 from gossipd.model.health.advice import Advice, advise, command, shell_word
 from gossipd.model.services.catalog import Catalog, Instance, is_elsewhere
@@ -28,7 +29,8 @@ def reached_from(catalog: Catalog[Member], instance: Instance[Member]) -> list[s
 
 def server_advice(instance: Instance[Member], is_reached: bool) -> Advice:
     """Return the advice for an instance that `fails_outside`. It is the same on all members, and has no secret."""
-    name, host = shell_word(instance.member.name), instance.host
+    name = shell_word(instance.member.name)
+    host = server_label(instance.host, host_name_of(instance.member.meta, instance.id))
     if instance.reason not in CONNECTION_FAILURES:
         what = f"compare the check on {name} with theirs" if is_reached else f"check the server at {host}"
         return advise(f"{what}; for the last result, on {name}, run:", command("sudo gossipctl status"))

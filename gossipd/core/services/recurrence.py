@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from gossipd.core.serf.tags import decode_services
+from gossipd.core.services.name_tags import instance_label
 from gossipd.core.services.troubles import TROUBLES_MAX
 from gossipd.core.swim.table import Member
 from gossipd.model.health.advice import advise, command, shell_word
@@ -20,9 +21,11 @@ class Recurrence:
         """A failure of `long_s` is too long for a deploy."""
         self._long_s = long_s
         self._episodes: dict[str, dict[str, Episodes]] = {}  # By member and ID.
+        self._metas: dict[str, bytes] = {}  # Those of the same members.
 
     def note_change(self, name: str, member: Member | None, now: float) -> None:
         earlier = self._episodes.pop(name, {})
+        self._metas.pop(name, None)
         current = {}
         services = decode_services(member.meta) if member and member.status == "alive" else ()
         for said in (one for service in services for one in service.instances):
@@ -38,10 +41,12 @@ class Recurrence:
                 if episodes.ended is None:
                     episodes.was_reported |= episodes.is_lasting or now >= episodes.began + self._long_s
                     episodes.end(now)
-        if current:
+        if member and current:
             self._episodes[name] = current
+            self._metas[name] = member.meta
         if len(self._episodes) > MEMBERS_MAX:
-            del self._episodes[next(iter(self._episodes))]
+            oldest = next(iter(self._episodes))
+            del self._episodes[oldest], self._metas[oldest]
 
     def troubles(self, now: float) -> list[Trouble]:
         """Return a trouble for each service with instances that are between two failures."""
@@ -51,13 +56,13 @@ class Recurrence:
                 is_repeated = episodes.was_reported and episodes.count >= EPISODES_UNSTEADY
                 if is_repeated and episodes.ended is not None and not episodes.is_over(now):
                     by_service.setdefault(service, {})[name] = episodes.first_began
-        return [_trouble(service, by_service[service]) for service in sorted(by_service)[:TROUBLES_MAX]]
+        return [_trouble(service, by_service[service], self._metas) for service in sorted(by_service)[:TROUBLES_MAX]]
 
 
-def _trouble(instance_id: str, began: dict[str, float]) -> Trouble:
+def _trouble(instance_id: str, began: dict[str, float], metas: dict[str, bytes]) -> Trouble:
     names = tuple(sorted(began))
     service = instance_id.partition("@")[0]
-    reason = f"{instance_id} keeps failing, but is up at the moment"
+    reason = f"{instance_label(metas[names[0]], instance_id)} keeps failing, but is up at the moment"
     advice = advise(f"on {shell_word(names[0])}, run:", command("journalctl -e"))
     since = min(began.values())
     return Trouble(TroubleCause.RECURRING, names, since, reason, advice, advice_member=names[0], services=(service,))

@@ -7,6 +7,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from gossipd.core.serf.tags import has_full_drain
+from gossipd.core.services.name_tags import instance_label
 from gossipd.core.services.outside import fails_outside, is_outside, reached_from, server_advice
 from gossipd.core.swim.table import Member
 from gossipd.model.health.advice import Advice, advise, command, shell_word
@@ -182,9 +183,10 @@ def _describe(
         text = describe_reason(instance.reason)
         line = f"gossipctl services {service}; gossipctl tags list" if is_here else "gossipctl status"
         advice = advise(run_there, command(line))
+    label = instance_label(instance.member.meta, instance.id)
     if reached:
-        return Reason(f"{instance.id} fails its check: {text}; {first_few(reached)} can reach it"), advice
-    return Reason(f"{instance.id} is down: {text}" if text else f"{instance.id} is down"), advice
+        return Reason(f"{label} fails its check: {text}; {first_few(reached)} can reach it"), advice
+    return Reason(f"{label} is down: {text}" if text else f"{label} is down"), advice
 
 
 def _summary(cause: TroubleCause, instances: list[SimilarInstances[Member]], since: float) -> Trouble:

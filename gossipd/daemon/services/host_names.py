@@ -1,172 +1,271 @@
 """Resolves the host names that services have as their `address`, and reports those that fail.
 
-Only this member resolves them, so the others see ordinary instances. A failed lookup changes no address and no state,
-because the server probably still works, which its check decides.
+Only the members with the service's table resolve them, so the others see ordinary instances. A failed lookup changes no
+state, because the server probably still works, which its check decides.
+
+An address that joins or replaces others gets a *trial* first: one check, before it is announced. If that passes, the
+instance is up from the start, so a move among working addresses is no failure, whatever `rise` is.
 """
 
 from __future__ import annotations
 
 import logging
-import socket
-import time
-from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Hashable, Sequence
+from dataclasses import dataclass, field, replace
+from math import inf
 
 import trio
 
 from gossipd.config.schema import Config
-from gossipd.core.addresses import is_loopback
+from gossipd.config.services import Service
 from gossipd.core.services.name_addresses import NameAddresses
+from gossipd.core.services.name_agreement import DISAGREEMENT_S, OVERDUE_S, Answers, NameAgreement, answers_of
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import Fault
+from gossipd.daemon.net.name_lookup import NameLookup, family_of, usable
 from gossipd.daemon.net.resolver import SILENT_NAME_SERVICE, describe_lookup_error
-from gossipd.daemon.services.named_instances import instances_of, with_addresses
+from gossipd.daemon.services.name_faults import Disputed, Unresolved, disputed_fault, room_fault, unresolved_fault
+from gossipd.daemon.services.named_instances import instances_of, name_tags, with_addresses
 from gossipd.daemon.system.threads import in_thread
-from gossipd.daemon.tasks import Tasks
-from gossipd.model.health.advice import advise, command
-from gossipd.model.health.troubles import TroubleCause, first_few
-from gossipd.model.services.tags import STARTING, instance_host
+from gossipd.daemon.tasks import Tasks, open_tasks
+from gossipd.model.services.tags import (
+    RESOLVED_PREFIX,
+    STARTING,
+    Announcement,
+    ServiceState,
+    announced_instances,
+    has_drain,
+    service_tags,
+    with_states_from,
+)
 
 LOOKUP_INTERVAL_S = 5.0
-FAULT_AFTER_S = 8.0  # While a name has addresses, one failed or slow lookup is no fault.
-FIRST_FAULT_AFTER_S = 1.0  # A name without addresses has this much time.
-QUERIES_MAX = 12  # A lookup asks this often before it concludes that an announced address is gone.
-QUERIES_TIME_MAX_S = 1.0  # It asks no more after this time.
+FIRST_FAULT_AFTER_S = 1.0  # A name without addresses has this much time. Others have OVERDUE_S.
+UNANSWERED_POLL_S = 1.0  # While a name has no answer, the addresses of the other members are read this often.
+TRIAL_S = 5.0  # A trial has this much time, for which the former addresses stay.
 
 log = logging.getLogger("gossipd.services")
 
 
 @dataclass(slots=True)
 class _Name:
+    name: str
     state: NameAddresses
+    addresses: list[str]  # Those in effect. They lag behind `state` during a trial.
+    agreement: NameAgreement = field(default_factory=NameAgreement)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    has_news: trio.Event = field(default_factory=trio.Event)
+    new_answer: Collection[str] = ()  # `state` has yet to get this.
     error: str = ""  # That of the last lookup.
+    is_current: bool = False  # This is what the tags say.
 
 
 class HostNames:
-    """Has a task and at most one thread for each name. Calls `apply` when the addresses of one have changed."""
+    """Has two tasks and at most one thread for each name.
 
-    def __init__(self, engine: Engine, tasks: Tasks, apply: Callable[[], object]) -> None:
+    It calls `apply` when the tags may have to change, and `passes` for the trial of an instance.
+    """
+
+    def __init__(
+        self, engine: Engine, tasks: Tasks, apply: Callable[[], object], passes: Callable[[Service], Awaitable[bool]]
+    ) -> None:
         self._engine = engine
         self._local_node = engine.node.host.local_node
         self._tasks = tasks
         self._apply = apply
+        self._passes = passes
         self._config = Config()
         self._names: dict[str, _Name] = {}
-        self._without_room: list[str] = []  # The services that have addresses, of which none is announced.
+        self._passed: Sequence[Service] = ()  # During `apply`, these are the instances whose trial has just passed.
+        self._without_room: list[tuple[str, str]] = []  # The services of which no address fits, with their names.
+        self._lacks_name_tags = False
+        engine.faults.add_poll(self._report)
 
     def resolved(self, config: Config) -> Config:
         """Follow the host names in `config` from now on, and return it with their current addresses."""
         self._config = config
         for name in self._names.keys() - config.host_names:
             self._names.pop(name).scope.cancel()
-            self._engine.faults.clear((self, name))
         published = self._local_node.published_tags
-        taken = {host for one in self._names.values() if one.state.answer for host in one.state.addresses}
+        taken = {host for one in self._names.values() if one.state.answer for host in one.addresses}
         for name in config.host_names:
             if name not in self._names:
-                self._names[name] = _Name(NameAddresses(one.host for one in instances_of(name, config, published)))
-                self._names[name].state.disown(taken)
-                self._tasks.start(self._follow, name, self._names[name])
-        addresses = {name: one.state.addresses for name, one in self._names.items()}
+                state = NameAddresses(one.host for one in instances_of(name, config, published))
+                state.disown(taken)
+                self._names[name] = _Name(name, state, state.addresses)
+                self._tasks.start(self._follow, self._names[name])
+        addresses = {name: one.addresses for name, one in self._names.items()}
         result = with_addresses(config, addresses, self._local_node.tags, published)
-        self._report_room(config, result)
+        keys = {one.key for one in result.services}
+        named = (one for one in config.services if one.is_named and addresses[one.address])
+        left_out = (one for one in named if keys.isdisjoint(map(one.key_at, addresses[one.address])))
+        self._without_room = [*dict.fromkeys((one.name, one.address) for one in left_out)]
         return result
 
-    async def _follow(self, name: str, followed: _Name) -> None:
+    def managed_tags(self, config: Config) -> dict[str, str]:
+        """Return those of a `resolved` config, with the results of trials, and with the names that have room."""
+        managed = config.managed_tags()
+        if self._passed:
+            passed = (Announcement(one.name, one.port, ServiceState.UP, "", one.address) for one in self._passed)
+            managed = with_states_from(managed, service_tags(passed))
+        unanswered = {name for name, one in self._names.items() if not one.is_current}
+        names = name_tags(config, unanswered, self._local_node.tags)
+        self._lacks_name_tags = any(
+            one.host_name and RESOLVED_PREFIX + one.name not in names for one in config.services
+        )
+        return managed | names
+
+    def _tables(self, followed: _Name) -> list[Service]:
+        return [one for one in self._config.services if one.address == followed.name]
+
+    def _services(self, followed: _Name) -> list[str]:
+        return [*dict.fromkeys(one.name for one in self._tables(followed))]
+
+    def _results(self, followed: _Name) -> dict[str, list[bool]]:
+        """Return for each announced address whether its instances pass, or may still do so."""
+        reasons = {one.key: one.reason for one in announced_instances(self._local_node.managed_tags)}
+        results: dict[str, list[bool]] = {}
+        for table in self._tables(followed):
+            for host in followed.addresses:
+                if (reason := reasons.get(table.key_at(host))) is not None:
+                    results.setdefault(host, []).append(reason in ("", STARTING))
+        return results
+
+    # Lookups
+
+    async def _follow(self, followed: _Name) -> None:
+        """Update the addresses after each lookup, and also while one hangs."""
         with followed.scope:
             await self._engine.has_address.wait()
-            while True:
-                with self._engine.guard:
-                    await self._refresh(name, followed)
-                await trio.sleep(LOOKUP_INTERVAL_S)
+            async with open_tasks(self._engine.guard) as tasks:
+                tasks.start(self._look_up_regularly, followed)
+                while True:
+                    is_answered = followed.agreement.unanswered_since == inf
+                    with trio.move_on_after(UNANSWERED_POLL_S + (LOOKUP_INTERVAL_S if is_answered else 0.0)):
+                        await followed.has_news.wait()
+                    followed.has_news = trio.Event()
+                    with self._engine.guard:
+                        await self._update(followed)
 
-    async def _refresh(self, name: str, followed: _Name) -> None:
-        state = followed.state
-        self._report_failure(name, followed)  # This shows only if the lookup hangs or fails.
+    async def _look_up_regularly(self, followed: _Name) -> None:
+        lookup = NameLookup(followed.name)
+        while True:
+            with self._engine.guard:
+                await self._look_up(followed, lookup)
+            followed.has_news.set()
+            await trio.sleep(LOOKUP_INTERVAL_S)
+
+    async def _look_up(self, followed: _Name, lookup: NameLookup) -> None:
+        followed.agreement.note_lookup(self._engine.clock())
+        any_works = any(map(any, self._results(followed).values()))
         try:
-            answer = await in_thread(look_up, name, self._engine.node.address[0], state.addresses)
+            answer = await in_thread(lookup.addresses, self._engine.node.address[0], followed.addresses, any_works)
         except OSError as error:
-            await trio.lowlevel.checkpoint_if_cancelled()
+            followed.agreement.note_failure()
             if followed.error != describe_lookup_error(error):
                 followed.error = describe_lookup_error(error)
-                log.warning("cannot resolve name=%s error=%r", name, followed.error)
-            self._report_failure(name, followed)
-            return
+                log.warning("cannot resolve name=%s error=%r", followed.name, followed.error)
+        else:
+            if followed.error:
+                log.info("resolved again name=%s", followed.name)
+            followed.error = ""
+            followed.new_answer = answer
+            followed.agreement.note_answer(answer, self._answers_of_others(followed))
+
+    def _answers_of_others(self, followed: _Name) -> Answers:
+        """Return the addresses that other members have for a name, as far as they are comparable with its own."""
+        node = self._engine.node
+        families = {*map(family_of, followed.addresses)}
+        members = (one for one in node.members() if one.name != node.name)
+        answers = {}
+        for member, hosts in answers_of(members, followed.name, self._services(followed)).items():
+            comparable = (host for host in hosts if not families or family_of(host) in families)
+            if shared := usable(comparable, "", node.address[0]):  # Each machine has its own localhost.
+                answers[member] = frozenset(shared)
+        return answers
+
+    # Changes of the addresses
+
+    async def _update(self, followed: _Name) -> None:
+        state, agreement = followed.state, followed.agreement
+        now = self._engine.clock()
+        others = self._answers_of_others(followed)
+        results = self._results(followed)
+        failing = [host for host in results if not all(results[host])]
+        answer = followed.new_answer or agreement.follow(others, now)
+        followed.new_answer = ()
+        if answer:
+            state.record(answer, failing, now)
+        new = [host for host in state.addresses if host not in followed.addresses] if followed.addresses else []
+        pause_s = max([LOOKUP_INTERVAL_S, *(one.interval_s for one in self._tables(followed))])
+        spares = state.take_spares([*results, *new], pause_s, now) if failing else []
+        passed = await self._try(followed, [*new, *spares])
+        counts = Counter(one.address for one in passed)
+        state.replace_failing({host: sum(results[host]) for host in failing}, {one: counts[one] for one in spares}, now)
+        self._publish(followed, answer, passed)
+        tags = self._local_node.tags
+        is_used = not all(has_drain(tags, service) for service in self._services(followed))
+        agreement.compare(others if is_used and not state.rotates else {}, followed.addresses, now)
+
+    async def _try(self, followed: _Name, hosts: Sequence[str]) -> list[Service]:
+        """Return the instances at these addresses whose trial passes."""
+        passed = []
+
+        async def try_one(instance: Service) -> None:
+            if await self._passes(instance):
+                passed.append(instance)
+
+        with trio.move_on_after(TRIAL_S):
+            async with open_tasks(self._engine.guard) as tasks:
+                for table in self._tables(followed):
+                    for host in hosts:
+                        tasks.start(try_one, replace(table, address=host, host_name=followed.name))
         await trio.lowlevel.checkpoint_if_cancelled()
-        self._engine.faults.clear((self, name))
-        before = state.addresses
-        is_first = not state.answer
-        instances = instances_of(name, self._config, self._local_node.managed_tags)
-        state.record(answer, {one.host for one in instances if one.reason not in ("", STARTING)}, self._engine.clock())
+        return passed
+
+    def _publish(self, followed: _Name, answer: Collection[str], passed: Sequence[Service]) -> None:
+        """Put the addresses of a name into effect. Those of its `answer` are not left over from another name."""
+        before = {name: (one.addresses, one.is_current) for name, one in self._names.items()}
         for other in self._names.values():
-            other.state.disown(answer)
-        if state.addresses != before or followed.error:
-            log.info("resolved name=%s addresses=%s", name, ",".join(state.addresses))
-        followed.error = ""
-        if state.addresses != before or is_first or self._without_room:
-            self._apply()
+            if not other.state.answer:
+                other.state.disown(answer)
+                other.addresses = other.state.addresses
+        if followed.addresses != followed.state.addresses:
+            followed.addresses = followed.state.addresses
+            source = f" member={followed.agreement.followed}" if followed.agreement.followed else ""
+            log.info("resolved name=%s addresses=%s%s", followed.name, ",".join(followed.addresses), source)
+        followed.is_current = followed.agreement.is_current(self._engine.clock())
+        after = {name: (one.addresses, one.is_current) for name, one in self._names.items()}
+        if before != after or self._without_room or self._lacks_name_tags:
+            self._passed = passed
+            try:
+                self._apply()
+            finally:
+                self._passed = ()
 
-    def _report_failure(self, name: str, followed: _Name) -> None:
-        services = tuple(dict.fromkeys(one.name for one in self._config.services if one.address == name))
-        is_known = bool(followed.state.addresses)
-        outcome = "the last addresses stay in use for" if is_known else "there is no address for"
-        reason = f"cannot resolve {name}, so {outcome} {first_few(services)}: {followed.error or SILENT_NAME_SERVICE}"
-        fault = Fault(TroubleCause.CHECK, reason, advise("run:", command(f"getent ahosts {name}")), services)
-        self._engine.faults.report((self, name), fault, after_s=FAULT_AFTER_S if is_known else FIRST_FAULT_AFTER_S)
+    # Faults
 
-    def _report_room(self, config: Config, result: Config) -> None:
-        announced = {one.key for one in result.services}
-        named = [one for one in config.services if one.is_named and self._names[one.address].state.addresses]
-        left_out = (
-            one for one in named if announced.isdisjoint(map(one.key_at, self._names[one.address].state.addresses))
-        )
-        self._without_room = [*dict.fromkeys(one.name for one in left_out)]
-        if not self._without_room:
-            self._engine.faults.clear(self)
-            return
-        reason = f"cannot announce {first_few(self._without_room)}: this node's tags have no room for the address"
-        advice = advise("shorten names, or remove services or tags; see:", command("man gossipd-limits"))
-        self._engine.faults.report(self, Fault(TroubleCause.CHECK, reason, advice, tuple(self._without_room)))
+    def _report(self) -> None:
+        now = self._engine.clock()
+        unresolved, disputed = [], []
+        unresolved_s = disputed_s = 0.0
+        for name, one in self._names.items():
+            agreement = one.agreement
+            if now >= agreement.unanswered_since + (OVERDUE_S if one.addresses else FIRST_FAULT_AFTER_S):
+                error = one.error or SILENT_NAME_SERVICE
+                unresolved.append(Unresolved(name, self._services(one), error, bool(one.addresses), agreement.followed))
+                unresolved_s = max(unresolved_s, now - agreement.unanswered_since)
+            elif agreement.dispute and now >= agreement.disputed_since + DISAGREEMENT_S:
+                addresses = dict([agreement.dispute, (self._engine.node.name, frozenset(one.addresses))])
+                disputed.append(Disputed(name, self._services(one), addresses))
+                disputed_s = max(disputed_s, now - agreement.disputed_since)
+        self._set_fault("unresolved", unresolved_fault(unresolved) if unresolved else None, unresolved_s)
+        self._set_fault("disputed", disputed_fault(disputed) if disputed else None, disputed_s)
+        self._set_fault("room", room_fault(self._without_room) if self._without_room else None, 0.0)
 
-
-def look_up(name: str, own_host: str, expected: Collection[str]) -> set[str]:
-    """Return the addresses of a name, in the family of `own_host` if it has any. This blocks, and raises OSError.
-
-    A name server may give a part of the addresses at a time, so it is asked again while an `expected` one is absent.
-    """
-    deadline = time.monotonic() + QUERIES_TIME_MAX_S
-    found: set[str] = set()
-    for _ in range(QUERIES_MAX):
-        try:
-            # With a str, getaddrinfo would import the IDNA tables.
-            answers = socket.getaddrinfo(name.encode(), None, type=socket.SOCK_STREAM)
-        except OSError:
-            if not found:
-                raise
-            break
-        found.update(filter(None, (instance_host(str(answer[4][0])) for answer in answers)))
-        if found.issuperset(expected) or time.monotonic() >= deadline:
-            break
-    if name.rstrip(".") != "localhost" and not is_loopback(own_host):  # Debian gives a machine's own name 127.0.1.1.
-        found = {host for host in found if not is_loopback(host)}
-    if not found:
-        raise OSError(0, "it has no address that other machines could use")
-    family = _family(own_host)
-    preferred = {host for host in found if _family(host) == family}
-    if not preferred and family in map(_family, expected):
-        _require_answer(name, family)
-    return preferred or found
-
-
-def _family(host: str) -> socket.AddressFamily:
-    return socket.AF_INET6 if ":" in host else socket.AF_INET
-
-
-def _require_answer(name: str, family: socket.AddressFamily) -> None:
-    """Raise OSError if the query for one family fails, which a lookup hides if that for the other succeeds."""
-    try:
-        socket.getaddrinfo(name.encode(), None, family, type=socket.SOCK_STREAM)
-    except OSError as error:
-        if error.errno == socket.EAI_AGAIN:
-            raise
+    def _set_fault(self, key: Hashable, fault: Fault | None, age_s: float) -> None:
+        if fault:
+            self._engine.faults.report((self, key), fault, age_s=age_s)
+        else:
+            self._engine.faults.clear((self, key))

@@ -6,14 +6,15 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from gossipd.config.schema import Config
-from gossipd.core.serf.tags import has_room
-from gossipd.model.services.tags import Announcement, announced_instances
+from gossipd.core.serf.tags import has_room, hidden_services
+from gossipd.core.services.name_tags import name_tag
+from gossipd.model.services.tags import RESOLVED_PREFIX, Announcement, announced_instances
 
 
 def instances_of(name: str, config: Config, published: Mapping[str, str]) -> list[Announcement]:
     """Return the `published` instances that may come from the tables with this host name.
 
-    Tags have no host names, so these are all with the same service and port that have no table of their own.
+    Tags need not have host names, so these are all with the same service and port that have no table of their own.
     """
     ports = {(one.name, one.port) for one in config.services if one.address == name}
     fixed = {one.key for one in config.services}
@@ -49,7 +50,7 @@ def with_addresses(
                 instances[key] = replace(service, address=host, host_name=service.address)
                 turns[key] = hosts.index(host)
     own = {*tags, *config.managed_tags()}
-    listed = {key: value for key, value in published.items() if key not in own}
+    listed = {key: value for key, value in published.items() if key not in own and not key.startswith(RESOLVED_PREFIX)}
 
     def with_only(keys: Collection[tuple[str, str]]) -> Config:
         return replace(config, services=tuple(one for key, one in instances.items() if key in keys))
@@ -63,3 +64,22 @@ def with_addresses(
         if fits({*admitted, key}, listed if turns[key] else {}):
             admitted.add(key)
     return with_only(admitted)
+
+
+def name_tags(config: Config, unanswered: Collection[str], tags: Mapping[str, str]) -> dict[str, str]:
+    """Return the tags with the host names of the instances in `config`, as far as they fit and displace nothing."""
+    services = dict.fromkeys(one.name for one in config.services if one.host_name)
+    if not services:
+        return {}
+    managed = config.managed_tags()
+    hidden = hidden_services(tags, managed)
+    added = {}
+    for service in services:
+        key = RESOLVED_PREFIX + service
+        names = [one.host_name for one in config.services if one.name == service]
+        longest = managed | {key: name_tag(names, names)}
+        fits = has_room(tags, longest, config.serf_config().protocol) and hidden_services(tags, longest) == hidden
+        if fits and key not in tags:
+            managed = longest
+            added[key] = name_tag(names, unanswered)
+    return added

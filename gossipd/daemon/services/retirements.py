@@ -43,9 +43,8 @@ class Retirements:
             self._update()
         return names
 
-    def added_to(self, config: Config, tags: Mapping[str, str]) -> dict[str, str]:
-        """Return the managed tags of `config`, with those for retirements that fit beside `tags` at no cost."""
-        managed = config.managed_tags()
+    def added_to(self, managed: dict[str, str], config: Config, tags: Mapping[str, str]) -> dict[str, str]:
+        """Return the `managed` tags, with those for retirements that fit beside `tags` at no cost."""
         present = {*tags, *managed}
         self._until = {name: until for name, until in self._until.items() if SERVICE_PREFIX + name not in present}
         for name in reversed(self._until):

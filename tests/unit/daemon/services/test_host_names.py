@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import socket
-import time
 from functools import cache
 from random import Random
 
@@ -23,18 +22,18 @@ from gossipd.core.services.name_addresses import (
     ROTATION_CHANGES,
     NameAddresses,
 )
+from gossipd.core.services.name_agreement import OVERDUE_S
+from gossipd.daemon.net import name_lookup
+from gossipd.daemon.net.name_lookup import QUERIES_MAX
 from gossipd.daemon.services import host_names, supervisor
 from gossipd.daemon.services.host_names import (
-    FAULT_AFTER_S,
     FIRST_FAULT_AFTER_S,
     LOOKUP_INTERVAL_S,
-    QUERIES_MAX,
-    QUERIES_TIME_MAX_S,
-    look_up,
 )
 from gossipd.daemon.services.named_instances import with_addresses, with_former_addresses
 from gossipd.daemon.services.sources import Sources
 from gossipd.daemon.settings.settings import Settings
+from gossipd.daemon.state.tags_recovery import recover_tags
 from gossipd.model.services.tags import announced_instances
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.daemon.services.test_checker import Machine
@@ -53,14 +52,13 @@ def zone(monkeypatch):
     records = {}
 
     def getaddrinfo(name, port, family=0, *, type):
-        if family:
-            raise socket.gaierror(records.get(family, socket.EAI_NODATA), "")
         if name.decode() not in records:
             raise socket.gaierror(socket.EAI_NONAME, "")
         record = records[name.decode()]
         return [(0, type, 0, "", (host, 0)) for host in (record() if callable(record) else record)]
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    monkeypatch.setattr(name_lookup, "_forms", lambda name: [name])
     monkeypatch.setattr(supervisor, "import_in_thread", lambda name: trio.lowlevel.checkpoint())
     monkeypatch.setattr(host_names, "in_thread", call_without_thread)
     return records
@@ -117,7 +115,7 @@ async def test_a_failed_lookup_keeps_the_addresses_even_across_a_restart(zone):
     async with a_host(DB) as host:
         await host.after(1)
         del zone["db.example"]
-        assert (await host.after(LOOKUP_INTERVAL_S + FAULT_AFTER_S - 1.1), host.reasons()) == ({A: ""}, [])
+        assert (await host.after(LOOKUP_INTERVAL_S + OVERDUE_S - 1.1), host.reasons()) == ({A: ""}, [])
         await host.after(0.2)
         assert host.reasons() == ["cannot resolve db.example, so the last addresses stay in use for db: no such host"]
     async with a_host(DB, published=host.engine.tags) as host:
@@ -227,30 +225,6 @@ def test_a_rotation_ends_after_a_pause_that_depends_on_its_rate(gap_s, pause_s):
     assert name.addresses == [C]
 
 
-def test_a_lookup_prefers_the_family_of_the_member_and_skips_unusable_addresses(zone):
-    zone |= {"both": [A, IPV6[0], "::"], "one": [A, "fe80::1%eth0"], "none": ["0.0.0.0", "127.0.1.1"]}
-    assert [look_up("both", C, ()), look_up("both", IPV6[1], ()), look_up("one", IPV6[1], ())] == [{A}, {IPV6[0]}, {A}]
-    with pytest.raises(OSError, match="no address that other machines could use"):
-        look_up("none", C, ())
-    zone["localhost"] = zone["none"]
-    assert look_up("localhost", C, ()) == look_up("none", "127.0.0.1", ()) == {"127.0.1.1"}
-
-
-def test_a_lookup_changes_the_family_only_if_the_name_has_no_address_in_the_former_one(zone):
-    zone["db"] = IPV6[:1]
-    assert look_up("db", C, [A]) == {IPV6[0]}
-    zone[socket.AF_INET] = socket.EAI_AGAIN
-    with pytest.raises(socket.gaierror):
-        look_up("db", C, [A])
-
-
-def test_a_lookup_asks_again_for_an_absent_address_within_limits(zone, monkeypatch):
-    zone["db"] = cycle(40, 1)
-    assert [len(look_up("db", C, expected)) for expected in ((), POOL[2:3], [A])] == [1, 2, QUERIES_MAX]
-    monkeypatch.setattr(time, "monotonic", itertools.count(0, QUERIES_TIME_MAX_S / 2).__next__)
-    assert len(look_up("db", C, [A])) == 2
-
-
 def test_names_take_turns_in_full_tags_and_further_addresses_displace_no_listed_service():
     config = Config(services=(DB, Service("cache", 6379, address="cache.example")))
     addresses = {"db.example": IPV6[:4], "cache.example": IPV6[4:]}
@@ -270,6 +244,20 @@ async def test_an_address_without_room_is_a_trouble_until_there_is_room(zone):
         await host.engine.run_command(SetTags({"a": "x" * 470}, []))
         zone["db.example"] = IPV6
         assert await host.after() == {}
-        assert host.reasons() == ["cannot announce db: this node's tags have no room for the address"]
+        assert host.reasons() == ["cannot announce db (db.example): this node's tags have no room for the address"]
         await host.engine.run_command(SetTags({}, ["a"]))
         assert (await host.after(), host.reasons()) == (dict.fromkeys(IPV6[:ADDRESSES_MAX], ""), [])
+
+
+@in_virtual_time
+async def test_the_name_is_in_the_tags_only_while_it_displaces_nothing(zone):
+    async with a_host(DB, Service("web", 80)) as host:
+        await host.engine.run_command(SetTags({"a": "x" * 450}, []))
+        zone["db.example"] = [A]
+        assert await host.after() == {A: "", "": ""} and "resolved:db" not in host.engine.tags
+        await host.engine.run_command(SetTags({}, ["a"]))
+        await host.after()
+        assert host.engine.tags["resolved:db"] == "db.example/0"
+        assert "resolved:db" not in recover_tags(Config(), "tags", host.engine.tags, True)[0]
+        host.reload()
+        assert host.engine.tags == {}
