@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from gossipd.config.schema import Config
-from gossipd.core.serf.tags import has_room, hidden_services
+from gossipd.core.serf.tags import has_room, has_spare_room
 from gossipd.core.services.name_tags import name_tag
 from gossipd.model.services.tags import RESOLVED_PREFIX, Announcement, announced_instances
 
@@ -72,14 +72,12 @@ def name_tags(config: Config, unanswered: Collection[str], tags: Mapping[str, st
     if not services:
         return {}
     managed = config.managed_tags()
-    hidden = hidden_services(tags, managed)
     added = {}
     for service in services:
         key = RESOLVED_PREFIX + service
         names = [one.host_name for one in config.services if one.name == service]
-        longest = managed | {key: name_tag(names, names)}
-        fits = has_room(tags, longest, config.serf_config().protocol) and hidden_services(tags, longest) == hidden
-        if fits and key not in tags:
-            managed = longest
+        longest = name_tag(names, names)
+        if has_spare_room(tags, managed, key, longest, config.serf_config().protocol):
+            managed[key] = longest
             added[key] = name_tag(names, unanswered)
     return added

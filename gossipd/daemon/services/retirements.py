@@ -13,7 +13,7 @@ from contextlib import suppress
 import trio
 
 from gossipd.config.schema import Config
-from gossipd.core.serf.tags import has_room, hidden_services
+from gossipd.core.serf.tags import has_spare_room
 from gossipd.daemon.services.missing import MISSING_MAX, MissingServices
 from gossipd.daemon.system.threads import in_thread
 from gossipd.model.services.tags import RETIRED_PREFIX, SERVICE_PREFIX, YES
@@ -48,11 +48,9 @@ class Retirements:
         present = {*tags, *managed}
         self._until = {name: until for name, until in self._until.items() if SERVICE_PREFIX + name not in present}
         for name in reversed(self._until):
-            more = managed | {RETIRED_PREFIX + name: YES}
-            fits = has_room(tags, more, config.serf_config().protocol)
-            if not fits or hidden_services(tags, more) != hidden_services(tags, managed):
+            if not has_spare_room(tags, managed, RETIRED_PREFIX + name, YES, config.serf_config().protocol):
                 break
-            managed = more
+            managed = managed | {RETIRED_PREFIX + name: YES}
         return managed
 
     async def watch_files(self) -> None:
