@@ -77,7 +77,8 @@ class Request(NamedTuple):
     known_index: int
     wait_s: float
     token: bytes = b""  # as the client has sent it
-    names_loopback: bool = False  # True if the header Host does
+    may_be_rebound: bool = True  # True if the header Host may be the name of a web site
+    wants_body: bool = True  # False for OPTIONS
 
 
 def split_target(target: str) -> tuple[str, Parameters]:

@@ -114,6 +114,13 @@ async def test_a_stop_answers_waiting_clients_and_their_index_does_not_block_aft
     [
         ("", "Host: [::1]:8500\r\nX-Consul-Token: any\r\nSec-Fetch-Site: none\r\nContent-Length: 0", 200),
         ("", "Host: localhost.example", 403),
+        ("", "Host: consul", 200),
+        ("", "Host: consul:8500", 403),
+        ("", "Host: consul.example", 403),
+        ("", "Host: example", 403),
+        ("", "Host: consul\r\nAccept-Encoding: gzip, deflate\r\nAccept-Language: en", 403),
+        ("", "Accept: */*", 400),
+        ("secret", "Host: consul", 403),
         ("", "Host: localhost\r\nOrigin: null", 403),
         ("", "Host: localhost\r\nSec-Fetch-Site: same-site", 403),
         ("", "Host: localhost\r\nContent-Length: 10", 400),
@@ -142,6 +149,33 @@ async def test_who_may_read(token, headers, status):
         assert (await api.get(WEB, headers)).status == status
 
 
+@pytest.mark.parametrize(
+    ("token", "line", "headers", "status"),
+    [
+        ("", "GET /v1/status/leader", "", 200),
+        ("", "GET /v1/health/service/web", "", 200),
+        ("", "GET /v1/status/leader", "Host: site.example:8500\r\n", 403),
+        ("", "GET /v1/status/leader", "Host:\r\n", 403),
+        ("", "GET /v1/status/leader", "Origin: null\r\n", 403),
+        ("", "GET /", "", 501),
+        ("", "OPTIONS /v1/health/service/web", "", 200),
+        ("", "OPTIONS /v1/kv/a", "", 501),
+        ("", "OPTIONS /", "Host: localhost\r\nOrigin: http://site.example\r\n", 403),
+        ("secret", "GET /v1/status/leader", "", 200),
+        ("secret", "GET /v1/health/service/web", "", 403),
+        ("secret", "OPTIONS /", "", 200),
+        ("secret", "OPTIONS /v1/health/service/web", "", 403),
+    ],
+)
+@in_virtual_time
+async def test_a_balancers_check_needs_no_host(token, line, headers, status):
+    async with running(web(1), token=token) as api:
+        stream = await api.send(f"{line} HTTP/1.0\r\n{headers}\r\n".encode())
+        head, _, body = b"".join([part async for part in stream]).partition(b"\r\n\r\n")
+        assert int(head.split()[1]) == status
+        assert (body == b"") == (status == 200 and line.startswith("OPTIONS"))
+
+
 @in_virtual_time
 async def test_three_routes_need_no_token():
     async with running(web(1), token="secret") as api:
@@ -165,7 +199,7 @@ async def test_connections_without_the_token_give_way_to_those_with_it(monkeypat
         assert ((await read_response(streams[0])).status, trio.current_time()) == (200, 0)
 
 
-@pytest.mark.parametrize("method", ["PUT", "DELETE", "OPTIONS", "HEAD", "CONNECT"])
+@pytest.mark.parametrize("method", ["PUT", "DELETE", "HEAD", "CONNECT"])
 @in_virtual_time
 async def test_other_methods_are_refused(method):
     async with running() as api:
