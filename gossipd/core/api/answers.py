@@ -12,10 +12,11 @@ from itertools import chain
 
 from gossipd import __version__
 from gossipd.core.addresses import format_address
-from gossipd.core.api.directory import Directory
+from gossipd.core.api.directory import Directory, member_fields, node_meta
 from gossipd.core.api.documents import (
     MISSING_LABELS,
     InstanceEntry,
+    Json,
     Labels,
     NodeCheck,
     NodeEntry,
@@ -24,6 +25,7 @@ from gossipd.core.api.documents import (
     as_unicode,
     encode,
     encode_items,
+    node_id,
 )
 from gossipd.core.api.requests import ANY_STATE, Route, Selection
 from gossipd.core.swim.table import Member
@@ -49,7 +51,7 @@ class Body:
 
     def extend(self, items: Iterable[Parts]) -> None:
         for parts in filter(None, items):
-            size = max(self.size, self.original_size)
+            size = self.size + self._hidden_bytes if self._hidden_bytes > 0 else self.size
             if size >= self._chunk_ends_at:
                 self.chunks.append([])
                 self._chunk_ends_at = size + CHUNK_BYTES
@@ -83,6 +85,8 @@ def _original(part: bytes) -> bytes:
 def answer(directory: Directory, selection: Selection, own: Member) -> Iterable[Parts]:
     """Return the parts of the answer, lazily. The directory must not be updated until all have been read."""
     match selection.route:
+        case Route.HEALTH if selection.passing:
+            return _array(one.passing_document if one else () for one in _distinct_instances(directory, selection))
         case Route.HEALTH:
             return _array(one.health_document if one else () for one in _distinct_instances(directory, selection))
         case Route.SERVICE:
@@ -104,8 +108,9 @@ def answer(directory: Directory, selection: Selection, own: Member) -> Iterable[
         case Route.MEMBERS:
             return _array(directory.members[name] for name in sorted(directory.members))
         case Route.SELF:
-            config = {"Datacenter": directory.datacenter, "NodeName": own.name, "Version": __version__}
-            return [encode({"Config": config, "Meta": directory.node_entry(own).meta})]
+            config: Json = {"Datacenter": directory.datacenter, "NodeName": own.name, "Version": __version__}
+            config |= {"NodeID": node_id(own.name), "Revision": "", "Server": False}
+            return [encode({"Config": config, "Member": member_fields(own), "Meta": node_meta(own)})]
         case Route.DATACENTERS:
             return [encode([directory.datacenter])]
         case Route.LEADER:
@@ -135,10 +140,7 @@ def _instances(directory: Directory, selection: Selection) -> Iterator[InstanceE
     for key in sorted(instances):
         one = instances[key]
         matches = _has_meta(one.node, selection) and all(map(one.has_tag, selection.tags))
-        if matches and selection.passing:
-            yield one.as_passing() if one.used else None
-        else:
-            yield one if matches else None
+        yield one if matches and (one.used or not selection.passing) else None
 
 
 def _distinct_instances(directory: Directory, selection: Selection) -> Iterable[InstanceEntry | None]:
@@ -169,7 +171,7 @@ def _all_checks(directory: Directory, selection: Selection) -> Iterator[Parts]:
 
 
 def _node_checks(directory: Directory, check: NodeCheck, state: str) -> Iterator[Parts]:
-    yield check.document if state in (ANY_STATE, check.status) else ()
+    yield (check.document,) if state in (ANY_STATE, check.status) else ()
     yield from _checks(directory.by_node.get(check.node.name, {}).values(), state)
 
 

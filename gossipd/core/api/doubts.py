@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from gossipd.core.api.directory import Directory
 from gossipd.core.api.label_store import LabelStore
-from gossipd.core.api.requests import LABELED_ROUTES, LOCAL_ROUTES, SERVICE_ROUTES, Route, Selection
+from gossipd.core.api.requests import ANY_STATE, LABELED_ROUTES, LOCAL_ROUTES, SERVICE_ROUTES, Route, Selection
 from gossipd.core.dns.zones import Zones
 
 UNCERTAIN = "this member is still looking for some of the others; try again, and if this lasts, run: gossipctl status"
@@ -58,8 +58,8 @@ class Doubts:
             return ""
         if selection.route in SERVICE_ROUTES:
             is_in_doubt = selection.name in self._in_doubt_since
-        elif selection.route in (Route.SERVICES, Route.STATE):
-            is_in_doubt = self._awaits_services
+        elif selection.route is Route.SERVICES or (selection.route, selection.name) == (Route.STATE, ANY_STATE):
+            is_in_doubt = self._awaits_services  # Balancers read these, and must not wait for a member that has failed.
         else:
             is_in_doubt = self._awaits_members
         if is_in_doubt or (is_empty and self.is_uncertain):

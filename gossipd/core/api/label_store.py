@@ -10,11 +10,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from math import inf
 from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 from gossipd.core.api.documents import MISSING_LABELS, NO_LABELS, InstanceEntry, Labels
 from gossipd.core.effects import Effect
 from gossipd.core.serf.blobs.blobs import Blobs, FetchFailure
-from gossipd.core.services.labels import FETCHES_MAX, decode_labels, reference_in, tag_for
+from gossipd.core.services.labels import FETCHES_MAX, ServiceLabels, decode_labels, reference_in, tag_for
 from gossipd.core.timers import TimerQueue
 from gossipd.errors import WireError
 
@@ -58,6 +59,8 @@ class LabelStore:
         self._fetch = blobs.fetch
         self._blobs: dict[str, _Blob] = {}
         self._claims: dict[str, _Claim] = {}
+        # A service keeps its object, and so its indexes, when only another service of the blob changes.
+        self._in_use: WeakValueDictionary[ServiceLabels, Labels] = WeakValueDictionary()
         self._timers: TimerQueue[_Blob] = TimerQueue()
         self._fetches = 0
         self._size = 0
@@ -172,7 +175,7 @@ class LabelStore:
         size = len(data) + sum(SERVICE_BYTES + LABEL_BYTES * len(one.labels) for one in services.values())
         if self._size + size > STORED_BYTES_MAX:
             return f"the labels of all members exceed {STORED_BYTES_MAX >> 20} MiB"
-        blob.content = {service: Labels(labels) for service, labels in services.items()}
+        blob.content = {service: self._in_use.setdefault(one, Labels(one)) for service, one in services.items()}
         blob.size = size
         self._size += size
         self.stored[blob.tag] = data

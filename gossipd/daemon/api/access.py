@@ -17,7 +17,7 @@ READ_ONLY = (
 )
 METHODS = b"GET", b"OPTIONS"  # The latter is the default in HAProxy's checks, with the path / unless another is given.
 NO_SITE_HOSTS = None, b"consul"
-"""Host headers that do not come from DNS rebinding, because a browser always sends one, with the port unless that is 80.
+"""Host headers that are no sign of DNS rebinding: a browser always sends one, with the port unless that is 80.
 
 HTTP/1.0 needs none, and @creditkarma/consul-client sends the other to any address.
 """

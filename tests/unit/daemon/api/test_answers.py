@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from random import Random
+from unittest.mock import ANY
 from uuid import UUID
 
 import pytest
 import trio
 
 from gossipd.core.api.requests import PARAMETERS_MAX
+from gossipd.core.services.labels import ServiceLabels, encode_labels
 from gossipd.daemon.api.current_directory import BODIES_MAX
 from gossipd.daemon.dns.current_zones import HOLD_S
 from gossipd.daemon.member_list_readiness import RETURN_TIMEOUT_S
@@ -42,35 +44,135 @@ async def test_an_instance_has_the_fields_that_consuls_clients_read():
         entry, other, *_ = (await api.get()).body
         assert UUID(entry["Node"]["ID"]) != UUID(other["Node"]["ID"])
         node = {"ID": entry["Node"]["ID"], "Node": "web1", "Address": "10.0.0.1", "Datacenter": "fra"}
-        node["TaggedAddresses"] = {"lan": "10.0.0.1"}
+        node["TaggedAddresses"] = dict.fromkeys(("lan", "lan_ipv4", "wan", "wan_ipv4"), "10.0.0.1")
         service = {"ID": "web", "Tags": ["canary", "v2", "Rule=Host(`a`)"], "Address": "10.0.0.1", "Port": 80}
-        service |= {"Meta": {"version": "2"}, "Weights": {"Passing": 1, "Warning": 1}}
-        assert entry["Node"] == node | {"Meta": {"rack": "r:1"}}
-        assert entry["Service"] == service | {"Service": "web"}
-        flat = node | {"NodeMeta": {"rack": "r:1"}, "ServiceName": "web"}
+        service |= {"Meta": {"version": "2"}, "Weights": {"Passing": 1, "Warning": 1}, "EnableTagOverride": False}
+        service |= {"Proxy": {"MeshGateway": {}, "Expose": {}}, "Connect": {}}
+        indexes = {"CreateIndex": ANY, "ModifyIndex": ANY}
+        assert entry["Node"] == node | {"Meta": {"rack": "r:1"}} | indexes
+        assert entry["Service"] == service | {"Service": "web"} | indexes
+        check = {"Node": "web1", "CheckID": "service:web", "Name": "Service 'web' check", "Status": "passing"}
+        check |= {"ServiceID": "web", "ServiceName": "web", "ServiceTags": service["Tags"], "Definition": {}}
+        assert entry["Checks"][1] == check | {"Notes": "", "Output": "", "Type": ""} | indexes
+        flat = node | {"NodeMeta": {"rack": "r:1"}, "ServiceKind": "", "ServiceName": "web"}
+        flat |= {key: entry["Service"][key] for key in indexes}
         assert (await api.get("catalog/service/web")).body[0] == flat | {f"Service{k}": v for k, v in service.items()}
         assert (await api.get("catalog/node/WEB1")).body["Services"]["web"] == entry["Service"]
         assert (await api.get("health/checks/web")).body[0] == entry["Checks"][1]
         checks = (await api.get("health/node/WEB1")).body
-        assert sorted(check["CheckID"] for check in checks) == ["serfHealth", "service:db", "service:web"]
-        assert (await api.get("agent/self?dc=FRA")).body["Config"]["Datacenter"] == "fra"
+        assert sorted(check["CheckID"] for check in checks) == "fallback:db serfHealth service:db service:web".split()
+        own = (await api.get("agent/self?dc=FRA")).body
+        assert own["Config"]["Datacenter"] == "fra"
+        assert own["Config"]["NodeID"] == (await api.get("catalog/node/me")).body["Node"]["ID"]
+        assert own["Member"] == (await api.get("agent/members")).body[0]
+        assert [own["Member"][key] for key in ("ProtocolMin", "ProtocolCur", "DelegateMax")] == [1, 2, 5]
 
 
 @in_virtual_time
-async def test_only_unused_instances_are_critical():
+async def test_for_balancers_only_unused_instances_are_critical():
     async with running(*SHOP, served=[BLOB]) as api:
         assert (await api.get()).worst == ["passing", "critical", "critical", "critical"]
         assert (await api.get("health/service/db")).worst == ["warning"]
         critical = (await api.get("health/state/critical")).body
         assert [(check["Node"], check["CheckID"]) for check in critical] == [
+            ("web1", "service:db"),
             ("web2", "service:web"),
             ("web3", "_service_maintenance:web"),
             ("web4", "serfHealth"),
             ("web4", "service:web"),
         ]
-        assert critical[0]["Output"] == "connection refused"
+        assert critical[1]["Output"] == "connection refused"
         assert [member["Status"] for member in (await api.get("agent/members")).body] == [1, 1, 1, 1, 4, 3]
         assert [node["Node"] for node in (await api.get("catalog/nodes")).body] == "me web1 web2 web3 web4".split()
+
+
+@pytest.mark.parametrize(
+    ("value", "status", "failed"),
+    [(DOWN, "alive", ["service:web"]), ("80", "failed", ["serfHealth", "service:web"])],
+)
+@in_virtual_time
+async def test_the_fallback_hides_no_failure_from_the_routes_that_report_health(value, status, failed):
+    async def checks(target, state):
+        return [(one["Node"], one["CheckID"]) for one in (await api.get(target)).body if one["Status"] == state]
+
+    async with running(web(1, value, status), web(2)) as api:
+        assert await checks("health/state/any", "warning") == []
+        stream = await api.send(
+            request(f"health/state/critical?index={(await api.get('health/state/critical')).index}")
+        )
+        api.add(web(2, value, status))
+        expected = [(node, check) for node in ("web1", "web2") for check in failed]
+        assert [(one["Node"], one["CheckID"]) for one in (await read_response(stream)).body] == expected
+        assert await checks("health/state/any", "critical") == expected
+        assert await checks("health/node/web2", "critical") == expected[len(failed) :]
+        for target in ("health/checks/web", "health/checks/web?passing"):
+            assert ("web2", "service:web") in await checks(target, "critical")
+        assert (await api.get()).worst[1] == "warning"
+        used = (await api.get(f"{WEB}?passing")).names
+        for target in ("health/state/any", "health/state/warning"):  # Fabio routes by the former.
+            assert await checks(target, "warning") == [(name, "fallback:web") for name in used]
+
+
+@in_virtual_time
+async def test_each_object_has_an_index_that_grows_only_with_its_own_changes():
+    async def indexes():
+        entry = (await api.get()).body[0]
+        member, check = entry["Checks"]
+        objects = {"node": entry["Node"], "service": entry["Service"], "member": member, "check": check}
+        return {name: (one["CreateIndex"], one["ModifyIndex"]) for name, one in objects.items()}
+
+    labels = ServiceLabels(("a",))
+    blobs = [encode_labels(one) for one in ({"web": labels}, {"web": labels, "db": ServiceLabels(("b",))})]
+    async with running(web(1), web(2), served=blobs) as api:
+        before = await indexes()
+        for member, changed in [
+            (web(1), []),
+            (web(2, "81"), []),
+            (web(1, DOWN), ["check"]),
+            (web(1, "81"), ["service", "check"]),
+            (web(1, "81", status="failed"), ["member", "check"]),
+            (web(1, "81", tags={"rack": "r1"}), ["node", "member", "check"]),
+            (web(1, "81", tags={"tags:web": "v2"}), ["node", "service", "check"]),
+            (web(1, "81", blob=blobs[0]), ["service", "check"]),
+            (web(1, "81", blob=blobs[1], tags={"service:db": "1"}), []),
+        ]:
+            api.add(member)
+            await trio.sleep(1)
+            after = await indexes()
+            assert [name for name in after if after[name] != before[name]] == changed
+            assert all(after[name][0] == before[name][0] and after[name][1] > before[name][1] for name in changed)
+            before = after
+
+
+@in_virtual_time
+async def test_no_two_instances_share_an_index():
+    """@creditkarma/consul-client would otherwise keep the address of one that has failed."""
+    async with running(web(1, "81:::80/refused,81"), web(2), web(3)) as api:
+        for _ in range(2):
+            response = await api.get()
+            indexes = {entry["Service"]["ModifyIndex"] for entry in response.body}
+            assert len(indexes) == 4 and max(indexes) <= response.index
+            api.add(web(2, "81"), web(3, "81"))
+
+
+@in_virtual_time
+async def test_a_restart_raises_the_indexes_and_lua_can_print_them():
+    indexes = []
+    for _ in range(2):
+        async with running(*map(web, range(500))) as api:
+            response = await api.get()
+            indexes.append([response.index, *(entry["Service"]["CreateIndex"] for entry in response.body)])
+        await trio.sleep(0.2)
+    assert max(indexes[0]) < min(indexes[1]) and f"{response.index:.14g}" == str(response.index)
+
+
+@in_virtual_time
+async def test_an_update_that_changes_nothing_changes_no_index():
+    async with running(web(1), web(2, DOWN)) as api:
+        targets = WEB, "agent/self", *LISTS
+        before = [await api.get(target) for target in targets]
+        api.add(web(1), web(2, DOWN))
+        assert [await api.get(target) for target in targets] == before
 
 
 @in_virtual_time
@@ -122,12 +224,13 @@ async def test_any_text_stays_text():
     blob = blob_of(*texts, **dict.fromkeys(texts, texts[0]))
     members = web(1, blob=blob, tags=dict.fromkeys(texts, texts[1])), provider("x/ é\udce9", "fd00::1")
     texts[-1] = "\ufffd"
+    addresses = dict.fromkeys(("lan", "lan_ipv6", "wan", "wan_ipv6"), "fd00::1")
     async with running(*members, served=[blob]) as api:
         entry = (await api.get()).body[0]
         assert entry["Service"]["Tags"] == texts and entry["Service"]["Meta"] == dict.fromkeys(texts, texts[0])
         assert entry["Node"]["Meta"] == dict.fromkeys(texts, texts[1])
         for last in ("%E9", "%EF%BF%BD"):
-            assert (await api.get(f"catalog/node/x%2F%20%C3%A9{last}")).body["Node"]["Address"] == "fd00::1"
+            assert (await api.get(f"catalog/node/x%2F%20%C3%A9{last}")).body["Node"]["TaggedAddresses"] == addresses
         for target in LISTS:
             assert "\\udc" not in repr((await api.get(target)).body)
 
@@ -172,6 +275,7 @@ async def test_after_a_start_lists_wait_for_the_cluster_and_then_omit_the_servic
     [
         (web(2, ""), "catalog/services", HOLD_S),
         (web(2), "health/state/any", HOLD_S),
+        (web(2), "health/state/passing", 10),
         (web(2), "catalog/nodes", 10),
         (web(2, tags={"service:db": "1"}), "catalog/services", 10),
     ],
@@ -223,6 +327,7 @@ async def test_a_long_answer_is_whole_and_few_are_cached():
 async def test_after_any_changes_the_api_agrees_with_dns_and_equal_indexes_mean_equal_answers(seed):
     rng = Random(seed)
     seen = {}
+    last_index = {}
     async with running() as api:
         for _ in range(50):
             await trio.sleep(rng.choice([0, 2, 20]))
@@ -244,6 +349,8 @@ async def test_after_any_changes_the_api_agrees_with_dns_and_equal_indexes_mean_
             for target in (WEB, *LISTS[:4]):
                 if (response := await api.get(target)).status == 200:
                     assert seen.setdefault((target, response.index), response.body) == response.body
+                    assert response.index >= last_index.get(target, 0)
+                    last_index[target] = response.index
                     if target == WEB:
                         used = [one.used for one in api.catalog.get().instances("web")]
                         assert [worst != "critical" for worst in response.worst] == used
