@@ -31,8 +31,8 @@ from gossipd.core.api.requests import ANY_STATE, Route, Selection
 from gossipd.core.swim.table import Member
 from gossipd.model.services.catalog import without_duplicates
 
-CHUNK_BYTES = 64 << 10
-"""A body is put together in pieces of about this size, while it is sent."""
+CHUNK_BYTES = 96 << 10
+"""A body is put together in pieces of about this size, while it is sent. One has about 80 instances with checks."""
 CHUNKS_CACHED_MAX = 24
 """The clients that one change wakes share those pieces."""
 

@@ -9,6 +9,7 @@ from uuid import UUID
 import pytest
 import trio
 
+from gossipd.core.api.answers import CHUNKS_CACHED_MAX
 from gossipd.core.api.requests import PARAMETERS_MAX
 from gossipd.core.services.labels import ServiceLabels, encode_labels
 from gossipd.daemon.api.current_directory import BODIES_MAX
@@ -317,6 +318,8 @@ async def test_isolation_alone_changes_no_answer():
 async def test_a_long_answer_is_whole_and_few_are_cached():
     async with running(*map(web, range(300))) as api:
         assert (await api.get()).names == sorted(f"web{number}" for number in range(300))
+        (body,) = api.server._view._bodies.values()
+        assert 1 < len(body.chunks) <= CHUNKS_CACHED_MAX / 6, "clients can share the pieces of 1,800 instances"
         for number in range(BODIES_MAX):
             await api.get(f"health/service/{number}")
         assert len(api.server._view._bodies) == BODIES_MAX
