@@ -416,6 +416,15 @@ RACES = {
         "split e; forget g d; stop g; wait 5; forget e g",
         645418141,
     ),
+    "a node sends a new mark before it has learned of its predecessor's": (
+        "seeds temporary; new a b c; new d; wait 12; disk b full; event c; reboot a; wait 12; stop_daemon d; "
+        "new e; stop b; wait 5; start a; move c; start_behind b; event e; wait 1",
+        731000869,
+    ),
+    "a node that has never joined boots with its clock before its creation": (
+        "new a b; new c; split c; event c; wait 12; kill a; reinstall a; poweroff a; wait 70; start_behind a",
+        731000957,
+    ),
 }
 
 

@@ -6,7 +6,8 @@ The next process resumes the runs that were still waiting.
 If that write fails, a new event runs nonetheless, because it may be the one that repairs the machine. Peers then offer
 it again after a restart. Such a *replay*, an event that may be older than the process, is skipped in two cases:
 
-* This process cannot write the snapshot either, so that its predecessor may have been in the same position.
+* This process cannot write the snapshot either, so that its predecessor may have been in the same position. Once it has
+  sent a mark, that holds even after the repair, because the new mark hides any earlier one.
 * Peers have a *mark* of this node that the snapshot lacks. A mark is a number that a node broadcasts when it starts a
   script without a record. Members keep it in memory and exchange it in push/pulls, as they do with the events.
 """
@@ -90,6 +91,7 @@ class HandlerRuns(Component):
             self._set_own_mark(max(self._history.mark + 1, self._clocks.event.time))
             self._marked_version = self._snapshot.version
             self._marks[self._local_name] = self._history.mark
+            self._skip_replays()
         message = encode_join(JoinIntent(0, self._local_name, self._history.mark))  # The time 0 changes no status.
         if needs_new_mark:
             self._queues.send(self._clocks.member, message, now)
@@ -98,6 +100,11 @@ class HandlerRuns(Component):
     def _set_own_mark(self, mark: int) -> None:
         self._history.mark = mark
         self._snapshot.mark_urgent_change()
+
+    def _skip_replays(self) -> None:
+        self._skips_replays = bool(self._restored.alive)  # A reinstalled node has run nothing.
+        for run in [run for run in self._runs if run.event.is_replay and self._skips_replays]:
+            self.remove(run)
 
     def marks(self) -> Mapping[str, int]:
         """Drop the marks of unknown nodes, and return the others for a push/pull."""
@@ -109,9 +116,7 @@ class HandlerRuns(Component):
         """Take over a node's mark, and return True if it is new and must be rebroadcast."""
         if name == self._local_name and mark > self._history.mark:
             self._set_own_mark(mark)
-            self._skips_replays = bool(self._restored.alive)  # A reinstalled node has run nothing.
-            for run in [run for run in self._runs if run.event.is_replay and self._skips_replays]:
-                self.remove(run)
+            self._skip_replays()
         if mark > self._marks.get(name, 0) and (name in self._marks or len(self._marks) < MARKS_MAX):
             self._marks[name] = mark
             return name in self._table
