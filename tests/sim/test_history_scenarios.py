@@ -14,6 +14,7 @@ from gossipd.core.serf.event_history import EventHistory
 from gossipd.core.serf.handler_runs import HandlerRuns
 from gossipd.core.serf.members.departure_records import DepartureRecords
 from gossipd.core.serf.members.departures import Departures
+from gossipd.core.serf.members.missed_departures import MissedDepartures
 from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Roster
 from gossipd.core.serf.snapshot import Snapshot
@@ -246,6 +247,11 @@ FAULTS = {
         "5 state",
     ),
     "status hides a crash": ("new a b d; wait 5; kill d", [(Node, "troubles", lambda *_: [])], "4 status fails"),
+    "a restart hides an earlier crash": (
+        "new a b d; wait 5; kill d; wait 30; restart a; wait 15",
+        [(MissedDepartures, "preview", lambda *_: [])],
+        "4 status after a restart",
+    ),
 }
 
 
@@ -317,6 +323,26 @@ def test_a_clock_that_is_corrected_during_a_stop_leaves_the_missed_events_to_the
         stopping.setattr(world, "listeners", [])
         fleet.apply("clock b")
     assert checker.play_steps(fleet, "restart b")["2 runs once"] == 2
+
+
+@pytest.mark.parametrize(
+    ("steps", "troubles", "failed"),
+    [
+        ("kill d; wait 30; cut a", [("missing", ("d",))], ["d"]),
+        ("cut a; kill d; wait 30", [("starting", ("d",))], []),
+        ("kill d; wait 30; cut a; start d; wait 5", [], []),
+        ("kill d; wait 30; cut a; forget b d", [], []),
+        ("kill d; wait 30; cut a; start d; wait 5; stop d; wait 5", [], []),
+        ("cut a; reboot d; wait 5", [], []),
+    ],
+)
+def test_just_after_a_restart_a_member_of_the_snapshot_is_failed_not_found_or_accounted_for(steps, troubles, failed):
+    fleet = Fleet(checker.new_world(1))
+    for step in f"new a b d; wait 5; {steps}; start a; wait 4".split(";"):
+        fleet.apply(step)
+    process = fleet._processes["a"]
+    assert [(one.cause, one.members) for one in process.troubles()] == troubles
+    assert [one.name for one in process.node.host.missed_departures.still_failed(process.clock())] == failed
 
 
 # Random histories found these. Most depend on the timing that their seed gives them.

@@ -66,8 +66,8 @@ class HealthReport(NamedTuple):
 
     @property
     def is_starting(self) -> bool:
-        """True if the node does not know yet whether the cluster has accepted it."""
-        return any(one.cause == TroubleCause.STARTING and not one.members for one in self.health.troubles)
+        """True if the node does not know yet whether the cluster has accepted it, or which members are still there."""
+        return any(one.cause == TroubleCause.STARTING for one in self.health.troubles)
 
     @property
     def is_cut_off(self) -> bool:

@@ -128,6 +128,7 @@ class Promises:
         self.update_links()
         self._check_instances({pair: self._world.now - max(at, pair[1].changed_at) for pair, at in self._links.items()})
         self._check_last_resort()
+        self._check_unlisted_failures()
 
     def check_after_calm(self) -> None:
         running = self._model.running()
@@ -442,6 +443,20 @@ class Promises:
             self._excuse("4 status", "it reports an earlier fault")
         else:
             self._expect("4 status is well", not causes, f"{observer.name} reports {sorted(causes)}")
+
+    def _check_unlisted_failures(self) -> None:
+        """Check that a restart opens no gap in which a member that has found its cluster overlooks a dead peer."""
+        model = self._model
+        explained = {*model.forgotten_at, *model.displaced, *model.ever_left}
+        dead = [one for one in model.departed() if one.name not in explained and not self._may_be_reaped(one)]
+        for observer in model.running():
+            process = self._processes[observer.name]
+            unlisted = [one.name for one in dead if one.name in observer.met and not process.node.member(one.name)]
+            if unlisted and process.node.live_addresses():
+                troubles = process.troubles()
+                for name in unlisted:
+                    is_named = any(name in one.members or not one.members for one in troubles)
+                    self._expect("4 status after a restart", is_named, f"{observer.name} does not mention {name}")
 
     # 5. State
 

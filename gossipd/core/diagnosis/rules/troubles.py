@@ -42,6 +42,7 @@ class Evidence:
     history: ProbeHistory
     others: Collection[Member] = ()  # The members that are up, without this node.
     failed: Collection[Member] = ()
+    unconfirmed: Collection[str] = ()  # These members of the snapshot have not been found since the restart.
     # Those of the other departed members that are at a host in `key_mismatches`. They have left, or are not listed.
     departed: Collection[Member] = ()
     findings: Sequence[MemberFinding] = ()
@@ -96,7 +97,16 @@ def find_troubles(evidence: Evidence, now: float) -> list[Trouble]:
         troubles += _own_flapping(evidence, now)
     if evidence.others and not evidence.is_confirmed and not any(not trouble.members for trouble in troubles):
         troubles.append(Trouble(TroubleCause.STARTING, (), now, wording.STARTING, wording.WAIT))
+    troubles += _unconfirmed_members(evidence, troubles, now)
     return troubles + [*evidence.between_others] + _reported_troubles(evidence.reported, troubles)
+
+
+def _unconfirmed_members(evidence: Evidence, known: list[Trouble], now: float) -> list[Trouble]:
+    """Return one trouble for the members that are not accounted for. A node that is alone has a trouble of its own."""
+    names = sorted(set(evidence.unconfirmed).difference(*(trouble.members for trouble in known)))
+    if not names or not evidence.others:
+        return []
+    return [Trouble(TroubleCause.STARTING, tuple(names), now, wording.NOT_FOUND_YET, wording.WAIT)]
 
 
 def _with_isolation(trouble: Trouble, isolated_since: float | None) -> Trouble:

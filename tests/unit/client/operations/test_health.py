@@ -89,14 +89,14 @@ def test_services_and_troubles_are_counted_even_if_the_daemon_has_summarized_the
     ("cause", "members", "starting", "cut_off"),
     [
         ("starting", [], True, False),
-        ("starting", ["a"], False, False),
+        ("starting", ["a"], True, False),
         ("unlisted", [], False, True),
         ("unlisted", ["a"], False, False),
         ("seeds", [], False, False),
         ("key", [], False, False),
     ],
 )
-def test_only_a_trouble_of_this_machine_shows_that_it_is_starting_or_cut_off(cause, members, starting, cut_off):
+def test_a_node_is_starting_while_it_looks_for_members_and_cut_off_only_by_its_own_trouble(cause, members, starting, cut_off):
     report = a_report(CRASHED, trouble_record(cause, members), CRASHED)
     assert (report.is_starting, report.is_cut_off) == (starting, cut_off)
 

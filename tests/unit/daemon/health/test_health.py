@@ -75,7 +75,8 @@ class Machine:
         self.troubles, self.member_count = lambda mismatches, now: self.of_core, lambda: self.members
         self.failed, self.needing_restart = lambda: self.down, lambda: self.changed
         self.failing = self.other_nodes = lambda: self.seeds
-        self.rejoiner = self.host = self.diagnosis = self
+        self.rejoiner = self.host = self.diagnosis = self.missed_departures = self
+        self.still_failed = lambda now: []
         self.unreached, self.is_short_of_cpu = list, lambda now: False
         self.departures = SimpleNamespace(searched=self.known)
         self.jobs = JobTable()

@@ -28,6 +28,7 @@ def a_quiet_backend() -> Backend:
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
     node.stats, node.member_count, node.failed = lambda: {"members": "3"}, lambda: 3, lambda: ["bea"]
     node.departures, node.jobs = Departures(), JobTable()
+    node.host = Fake(missed_departures=Fake(still_failed=lambda now: []))
     engine = Fake(node=node, tags={"role": "web"}, port=Fake(counters={"c": 1}), counters={"a": 2})
     engine.clock, engine.wall = lambda: 7.5, lambda moment: moment + 1000
     parts = {
