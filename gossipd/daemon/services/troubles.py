@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import partial
 
 from gossipd.config.handlers import AFTER_S
 from gossipd.core.events import Event, MemberEvent
@@ -38,6 +37,8 @@ class ServiceTroubles:
         self._since: dict[tuple[str, ServiceState], dict[str, float]] = {}  # By ID and state, then by member.
         self._event_times: dict[str, float] = {}  # By member, for the events since the troubles were last read.
         self._outage_since: dict[str, float] = {}  # By service, for those of which no instance is up.
+        self._served: set[str] = set()  # The services that were up on only some of their members at the last reading.
+        self._all_drained: set[str] = set()  # The services whose outage is the trouble of their drained instances.
         self._recurrence = Recurrence(AFTER_S)
         engine.add_listener(self._note_event)
         engine.node.host.watch_members(self._note_change)
@@ -48,6 +49,7 @@ class ServiceTroubles:
             self._inputs = None
             self._since = {}
             self._outage_since = {}
+            self._served = set()
             self._event_times = {}
             return []
         sees_cluster = not self._readiness.uncertain_reason()
@@ -57,8 +59,7 @@ class ServiceTroubles:
         inputs = catalog.troubled(name), explanations, sees_cluster
         if self._inputs != inputs:
             self._update_start_times(catalog, sees_cluster)
-            since = partial(self._start_of, catalog)
-            self._troubles = service_troubles(catalog, name, explanations, since, sees_cluster=sees_cluster)
+            self._troubles = service_troubles(catalog, name, explanations, self._start_of, sees_cluster=sees_cluster)
             self._inputs = inputs
         # An event may arrive after its change has been seen here, and must not date the member's next change.
         self._event_times = {}
@@ -106,17 +107,30 @@ class ServiceTroubles:
                 for name in similar.names:
                     times[name] = known[name] if name in known else events.get(name, now)
         latest_event = max(self._event_times.values(), default=now)
+        outages = self._outage_since
         self._outage_since = {
-            name: self._outage_since.get(name, latest_event)
+            name: outages[name] if name in outages else self._start_of_outage(catalog, name, latest_event)
             for name in catalog.names_not_all_up()
             if sees_cluster and not catalog.up(name)
         }
+        self._served = set(filter(catalog.up, catalog.names_not_all_up()))
+        troubled = catalog.troubled(self._engine.node.name)
+        self._all_drained = {
+            name for name in self._outage_since if all(one.state is ServiceState.DRAINED for one in troubled[name])
+        }
 
-    def _start_of(self, catalog: Catalog[Member], similar: SimilarInstances[Member]) -> float:
+    def _start_of_outage(self, catalog: Catalog[Member], service: str, noticed_at: float) -> float:
+        """Return when a service lost its last instance. Leaves have dates, which may precede this node's start."""
+        instances = catalog.troubled(self._engine.node.name)[service]
+        if service in self._served or not all(map(has_left, instances)):
+            return noticed_at
+        leaves = (member.since for similar in instances for member in catalog.members(similar.names))
+        return min(noticed_at, max(leaves, default=noticed_at))
+
+    def _start_of(self, similar: SimilarInstances[Member]) -> float:
         """Return when the trouble with some instances began. An outage began only when the last instance was lost."""
-        if has_left(similar):
-            return min(member.since for member in catalog.members(similar.names))
-        if similar.state is not ServiceState.DRAINED and similar.service in self._outage_since:
+        is_outage = similar.state is not ServiceState.DRAINED or similar.service in self._all_drained
+        if is_outage and similar.service in self._outage_since:
             return self._outage_since[similar.service]
         times = self._since[similar.id, similar.state]
         return min(map(times.__getitem__, similar.names))

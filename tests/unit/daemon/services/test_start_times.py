@@ -137,6 +137,31 @@ def test_an_outage_is_known_right_after_a_restart_and_dates_from_the_leave():
     assert cluster.starts(1) == [("outage", -50.0)]
 
 
+def test_an_outage_by_drains_begins_with_the_last_one():
+    cluster = Cluster()
+    for name, at in (("a", 10), ("b", 60)):
+        cluster.change(name, "5432:drained")
+        cluster.announce(MEMBER_UPDATE, name, at)
+        starts = cluster.starts(at + 1)
+    assert starts == [("outage", 60)]
+
+
+def test_an_outage_by_leaves_before_a_restart_begins_with_the_last_one():
+    cluster = Cluster()
+    tags = {"service:cache": UP}
+    cluster.unlisted = [a_member(name, 1, "left", tags=tags, since=at) for name, at in (("c", -90.0), ("d", -50.0))]
+    assert cluster.starts(1) == [("outage", -50.0)]
+
+
+def test_an_outage_by_the_removal_of_the_last_live_instance_does_not_date_from_an_earlier_leave():
+    cluster = Cluster()
+    cluster.members["a"] = a_member("a", 1, "left", tags={"service:db": UP}, since=5.0)
+    cluster.change("b", UP)
+    assert cluster.starts(at=10) == []
+    cluster.catalog = Catalog([cluster.members["a"]], services_of)
+    assert cluster.starts(at=60) == [("outage", 60)]
+
+
 def test_a_drain_keeps_its_start_through_a_failure_of_its_member():
     cluster = Cluster()
     for at, status, expected in (10, "alive", [("drained", 10)]), (20, "failed", []), (30, "alive", [("drained", 10)]):
