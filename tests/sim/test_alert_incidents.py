@@ -1,11 +1,13 @@
 """Whole incidents: what the person on call reads, and when."""
 
+from datetime import datetime
 from fnmatch import fnmatch
 from functools import partial
 
 import pytest
 
 from gossipd.core.alerting import member_index, picture
+from gossipd.core.alerting.sightings import Sighting
 from tests.sim.faults import check
 from tests.sim.histories.mails import (
     A_REFUSES,
@@ -17,6 +19,8 @@ from tests.sim.histories.mails import (
     fleet_after,
     mails_of,
 )
+from tests.sim.histories.model import EPOCH
+from tests.sim.histories.promises import Broken
 
 pytestmark = pytest.mark.slow
 
@@ -115,6 +119,31 @@ def test_a_relapse_cancels_an_all_clear_that_could_not_be_sent():
 def test_a_machine_that_returns_without_its_instance_is_not_all_clear():
     last = fleet_after(START + "cut a; wait 50; start a; service a; wait 50").promises.mails[-1].document
     assert last["state"] == "over" and last["summary"].startswith("Update: a is back; still open: a: web is down")
+
+
+A_IS_STARTING = "reboot a; wait 10; start a; service a; wait 52; "
+
+
+def test_a_brief_outage_causes_no_alert_while_the_other_instance_is_starting():
+    assert not mails_of(f"{START}{A_IS_STARTING}service b; wait 4; service b; wait 20; service a")
+
+
+def test_the_checker_notices_an_alert_that_does_not_wait_for_the_outage(monkeypatch):
+    monkeypatch.setattr(Sighting, "is_starting", False)
+    with pytest.raises(Broken, match="8 not early"):
+        mails_of(f"{START}{A_IS_STARTING}service b; wait 4; service b")
+
+
+@pytest.mark.parametrize(
+    ("history", "outage_at", "alert_at"),
+    [(f"{A_IS_STARTING}service b", 62, 92), ("service a; wait 7; service b", 7, 30)],
+)
+def test_an_outage_is_dated_from_the_loss_of_its_last_instance(history, outage_at, alert_at):
+    begun, _ = mails_of(f"{START}{history}; wait 50")
+    [group] = begun["groups"]
+    assert (group["cause"], group["members"]) == ("outage", ["a", "b"])
+    assert datetime.fromisoformat(group["since"]).timestamp() == EPOCH + 25 + outage_at
+    assert alert_at <= begun["at"] <= alert_at + 3
 
 
 def test_a_drained_instance_is_not_said_to_be_down():

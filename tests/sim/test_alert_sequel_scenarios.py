@@ -110,7 +110,7 @@ def test_the_end_of_an_outage_names_the_instance_of_the_same_member_that_is_stil
 
 
 def test_a_member_may_return_with_fewer_instances_and_still_be_down():
-    history = "updates; new a b; second b together; service a; wait 60; service b; wait 5; leave b; wait 90; start b"
+    history = "updates; new a b; second b together; service a; wait 60; service b; wait 35; leave b; wait 90; start b"
     mails = mails_of(f"{history}; service b; wait 35", 1903033)
     assert fnmatch(mails[1]["summary"], "Trouble: web is still unavailable; *; web@81 is no longer on b")
     assert mails[1]["open"] == []

@@ -92,10 +92,14 @@ def _kind_of(reason: str) -> str:
 
 
 def _beginnings(title: str, at: float, line: str) -> Iterator[Statement]:
-    """Yield the start of a group's trouble, if it has one member. It may have begun with another cause."""
+    """Yield the start of a group's trouble, if it has one member. It may have begun with another cause.
+
+    The date of an outage must be that of the outage, however long some of its instances have been down.
+    """
+    if outage := re.search(r"(web|db)[^;]*; no instance is", title):
+        yield Statement(("outage", outage[1]), at, line)
     if (found := _TITLE.match(title)) and len(found["names"]) == 1 and (kind := _kind_of(found["reason"])):
         coarse = "not serving" if re.search(_INSTANCE, found["reason"]) else {"off": "gone"}.get(kind, kind)
-        outage = re.search(r"(web|db)[^;]*; no instance is", found["reason"])
         yield Statement((coarse, found["names"]), at, line, ("outage", outage[1] if outage else ""))
 
 
@@ -109,6 +113,7 @@ def conditions_of(machines: list[Machine], silent: set[str]) -> Iterator[tuple[s
         holds = {
             "running": one.is_up,
             "gone": not one.is_up,
+            "left": one.status == "left",
             "off": one.name in silent,
             "serves": one.serves,
             "not serving": not (one.serves and one.is_healthy),
