@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 import trio
@@ -102,6 +103,19 @@ def test_a_trouble_is_logged_when_it_begins_and_ends_but_not_when_its_text_chang
         ("INFO", "trouble-over name=- why='full' advice='free space'"),
     ]
     assert dict(caplog.records[1].fields)["GOSSIPD_MEMBER"] == "this machine"
+
+
+def test_a_change_of_a_group_is_logged_only_for_the_members_whose_trouble_begins_or_ends(caplog):
+    readings = [[], ["a"], ["ab"], ["a", "b"], ["abc"], ["bd"], []]
+    troubles = [[Trouble(TroubleCause.DISK, tuple(names), 1.0, "full") for names in groups] for groups in readings]
+    with caplog.at_level(logging.INFO, "gossipd"):
+        for before, after in pairwise(troubles):
+            log_troubles(before, after)
+    assert [message.partition(" why=")[0] for message in caplog.messages] == [
+        *(f"trouble name={name}" for name in "abcd"),
+        "trouble-over name=a,c",
+        "trouble-over name=b,d",
+    ]
 
 
 def test_a_leave_is_logged_with_its_reason(caplog):
