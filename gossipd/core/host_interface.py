@@ -11,8 +11,9 @@ from gossipd.core.serf.serf import MemberObserver, Serf
 class HostInterface:
     """The attribute `host` of a node. It is internal, and may change in any version."""
 
-    def __init__(self, serf: Serf) -> None:
+    def __init__(self, serf: Serf, has_changed_mdns_cluster: bool = False) -> None:
         self._serf = serf
+        self.has_changed_mdns_cluster = has_changed_mdns_cluster  # The snapshot's members were dropped for that.
         self.blobs = serf.blobs  # The labels of services, for the API.
         self.event_clock = serf.clocks.event
         self.handler_runs = serf.handler_runs  # The runs for user events, which survive a restart.

@@ -132,3 +132,29 @@ def test_a_clone_finds_the_cluster_and_runs_only_new_events_while_the_original_r
     a.ctl("event", "new")
     assert ran("clone", "new") == ["new"]
     assert ran("original", "new") == ["first", "missed", "new"]
+
+
+@pytest.mark.parametrize(
+    ("name", "cluster", "is_missing"), [("web1", "shop", True), ("web2", "shop", False), ("web1", "lab", False)]
+)
+def test_only_the_same_node_in_the_same_cluster_misses_the_containers_from_before_a_boot(
+    lab, name, cluster, is_missing
+):
+    path, lists = lab.directory / "snapshot", lab.directory / "lists"
+
+    def machine(name: str, cluster: str) -> Gossipd:
+        settings = {"snapshot": {"path": str(path)}, "sources": {"directory": str(lists)}}
+        return lab.gossipd(name, settings=settings | {"network": {"cluster": cluster}})
+
+    lists.mkdir()
+    (lists / "containers.json").write_text('{"services": [{"name": "shop", "port": 8080}]}')
+    original = machine("web1", "shop")
+    original.start()
+    record = lab.directory / "snapshot.sources"
+    wait_until(lambda: record.exists() and replay(path.read_bytes()).node == "web1", "the state is saved")
+    original.kill()
+    (lists / "containers.json").unlink()
+
+    successor = machine(name, cluster)
+    successor.start()
+    assert ("service:shop" in successor.members()[name].tags) == is_missing

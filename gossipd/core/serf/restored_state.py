@@ -124,6 +124,17 @@ class RestoredState:
             return name not in self.alive
         return name != self.node
 
+    def other_owner(self, name: str, cluster: str) -> str:
+        """Return the words for the other node or cluster that has written the snapshot, or "" if nothing shows one.
+
+        Unlike `is_from_other_node`, this holds only at the first start of a clone, even if it finds no cluster then.
+        """
+        if self.is_from_other_cluster(cluster):
+            return f"cluster {self.cluster}"
+        if self.node:
+            return f"node {self.node}" if self.node != name else ""
+        return "another node" if self.alive and name not in self.alive and not self.is_damaged else ""
+
     def clear(self) -> None:
         """Discard the members and clocks. The names of the node and the cluster stay."""
         self.alive = {}

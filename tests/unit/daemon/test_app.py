@@ -19,7 +19,14 @@ import trio
 import trio.testing
 
 from gossipd.client.trio import Client, ClientError
-from gossipd.config.daemon_settings import LeaveSection, NetworkSection, NodeSection, RpcSection
+from gossipd.config.daemon_settings import (
+    DiscoverySection,
+    LeaveSection,
+    NetworkSection,
+    NodeSection,
+    RpcSection,
+    SnapshotSection,
+)
 from gossipd.config.handlers import parse_handler_spec
 from gossipd.config.loader import load
 from gossipd.config.schema import Config
@@ -27,6 +34,7 @@ from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource
 from gossipd.core.effects import NameLost
 from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot_format import serialize
 from gossipd.core.serf.tags import decode_tags
 from gossipd.daemon import app
 from gossipd.daemon.address.advertise import Advertised
@@ -93,6 +101,24 @@ async def test_handlers_receive_coalesced_events_when_the_daemon_stops(tmp_path)
                 await client.send_event("deploy", payload)
         os.kill(os.getpid(), signal.SIGTERM)
     assert out.read_text().split() == ["first", "held"]
+
+
+@pytest.mark.parametrize(("mdns_name", "kept"), [("shop", {".jobs", ".sources"}), ("lab", {".sources"})])
+@in_real_time
+async def test_a_move_to_another_mdns_cluster_discards_what_the_node_knew_of_the_former_one(
+    tmp_path, monkeypatch, mdns_name, kept
+):
+    async def serve(*arguments):
+        pass
+
+    monkeypatch.setattr(app, "serve", serve)
+    (tmp_path / "s").write_bytes(serialize(RestoredState(node="ann", mdns_names=("shop",)), 0.0, has_left=False))
+    for suffix in (".jobs", ".sources"):
+        (tmp_path / f"s{suffix}").touch()
+    config = a_config(tmp_path, snapshot=SnapshotSection(path=str(tmp_path / "s")))
+    config = replace(config, discovery=DiscoverySection(cluster=mdns_name))
+    await app.run(config, NoLog(), Outcome(lambda: config))
+    assert {path.suffix for path in tmp_path.glob("s.*")} == kept
 
 
 @in_real_time

@@ -96,7 +96,9 @@ def test_services_and_troubles_are_counted_even_if_the_daemon_has_summarized_the
         ("key", [], False, False),
     ],
 )
-def test_a_node_is_starting_while_it_looks_for_members_and_cut_off_only_by_its_own_trouble(cause, members, starting, cut_off):
+def test_a_node_is_starting_while_it_looks_for_members_and_cut_off_only_by_its_own_trouble(
+    cause, members, starting, cut_off
+):
     report = a_report(CRASHED, trouble_record(cause, members), CRASHED)
     assert (report.is_starting, report.is_cut_off) == (starting, cut_off)
 
