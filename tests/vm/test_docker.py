@@ -146,7 +146,17 @@ def test_the_advice_about_volumes_names_an_override_file_that_is_in_use(web1, lb
         web1.run("rm /root/docker-compose.override.yml")
 
 
-def test_of_the_containers_that_remove_themselves_only_those_that_crash_stay(web1, lb):
+def wait_for_crashes(web1, *names):
+    def crashed():
+        listed = json.loads(web1.run("cat /run/gossipd-sources/docker.json"))["services"]
+        return {one["name"] for one in listed if one.get("held") == "crashed"}
+
+    wait_until(lambda: crashed() == {*names}, lambda: str(crashed()), WITHIN_S)
+
+
+def test_of_the_containers_that_remove_themselves_only_those_that_crash_stay(web1, lb, request):
+    clean_up = "systemctl stop gossipd-containers@docker; docker ps -aq | xargs -r docker rm -f"
+    request.addfinalizer(lambda: web1.output(clean_up))
     build(web1, "0", podman.FRAGILE_SERVER)
     crashes = {
         "crash": "docker exec crash /bin/busybox touch /crash",
@@ -168,6 +178,7 @@ def test_of_the_containers_that_remove_themselves_only_those_that_crash_stay(web
     wait_for(lb, **dict.fromkeys([*crashes, *requests, "again"], "up"))
     for command in [*requests.values(), "docker restart again", *crashes.values()]:
         web1.run(command)
+    wait_for_crashes(web1, *crashes)  # A check may fail before Docker has noticed the exit.
     wait_for(lb, **dict.fromkeys(crashes, "down"), again="up")
 
     web1.run(f"systemctl restart gossipd-containers@docker gossipd; {run('crash', '-d')}")
@@ -176,9 +187,8 @@ def test_of_the_containers_that_remove_themselves_only_those_that_crash_stay(web
     wait_for(lb, again="up")
 
     web1.run("systemctl reset-failed; systemctl restart docker")  # An upgrade of Docker does this too.
-    wait_until(lambda: '"crashed"' in web1.run("cat /run/gossipd-sources/docker.json"), "it is listed", WITHIN_S)
+    wait_for_crashes(web1, "again", "killed", "reloaded")
     wait_for(lb, again="down")
-    web1.run("systemctl stop gossipd-containers@docker")
 
 
 def test_a_container_in_the_network_of_another_gets_requests_and_its_labels_are_private(web1, lb):

@@ -55,11 +55,15 @@ class Retirements:
 
     async def watch_files(self) -> None:
         """Retire the services whose files have been deleted, until cancelled. A lookup that hangs delays only this."""
+        known_deleted = self._missing.defining_files()  # The previous run may have found any of them deleted.
         while True:
             if paths := self._missing.defining_files():
                 with suppress(OSError):  # No thread could start.
                     deleted = await in_thread(_deleted, paths)
                     self._announce(self._missing.dismiss_defined_in(deleted), "deleted")
+                    if known_deleted - deleted:
+                        self._update()
+                    known_deleted = deleted
             await trio.sleep(POLL_S)
 
     async def expire(self) -> None:

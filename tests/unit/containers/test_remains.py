@@ -24,6 +24,7 @@ STOPPED_WITH_ERROR = "failed", 1, 4, 2, 3
 STOPPING = "deactivating", 1, 0, 2, 3
 INACTIVE = "inactive", 0, 0, 0, 0
 NEVER_ACTIVE_AGAIN = "failed", 5, 6, 2, 3
+FAILED_BEFORE_START = "failed", 0, 0, 2, 3  # The command in ExecStartPre has failed.
 AWAITS_RESTART = "activating", 1, 3, 2, 3
 
 
@@ -189,6 +190,8 @@ def test_only_the_latest_crashes_are_kept(host):
         (CRASHED, "first", [], STAYS, STAYS),
         (AWAITS_RESTART, "first", [], STAYS, STAYS),
         (NEVER_ACTIVE_AGAIN, "second", [("kill", 15), CRASH], STAYS, STAYS),
+        (FAILED_BEFORE_START, "second", [], STAYS, STAYS),
+        (ACTIVE, "second", [], STAYS, {}),  # Its new container has no label.
         (STOPPED_WITH_ERROR, "first", [], {}, {}),
         (STOPPING, "first", [], {}, {}),
         (INACTIVE, "", [], {}, {}),
@@ -203,6 +206,33 @@ def test_a_unit_says_whether_its_container_is_still_wanted(host, facts, invocati
     assert [(item["run_by"], item["defined_in"]) for item in host.items()] == [("web.service", FILE)]
     host.unit(facts, invocation)
     assert (host.end(QUADLET, *events), host.states(DECISION_S)) == (at_once, later)
+
+
+def test_a_unit_whose_containers_end_before_they_are_seen_stays_crashed(host):
+    host.unit(ACTIVE)
+    host.start(QUADLET)
+    host.unit(CRASHED)
+    host.end(QUADLET)
+    for invocation in "abc":
+        host.unit(ACTIVE, invocation)
+        assert host.states(DECISION_S) == host.states(DECISION_S - 1) == STAYS
+
+
+def test_a_container_that_cannot_be_announced_is_no_successor(host):
+    host.start(WEB)
+    host.end(WEB, CRASH)
+    host.docker.containers["debug"] = debug = removable("debug", created=LATER, ports={})
+    host.update()
+    assert host.end(debug, ("die", 0)) == STAYS
+
+
+def test_requested_ends_displace_no_crash(host):
+    host.start(WEB)
+    host.docker.containers |= {str(number): removable(str(number)) for number in range(REMAINS_MAX)}
+    host.states()
+    host.end(WEB, CRASH)
+    host.docker.containers = {}
+    assert host.states() == host.states(DECISION_S) == STAYS
 
 
 def test_a_restart_that_fails_after_a_slow_stop_is_a_crash(host):

@@ -6,8 +6,10 @@ import pytest
 import trio
 
 from gossipd.config.service_lists import PATH_BYTES_MAX, read_instance
+from gossipd.config.services import Service
 from gossipd.core.commands import SetTags
 from gossipd.daemon.services import retirements
+from gossipd.daemon.services.missing import FILES_LENGTH_MAX, MissingServices
 from gossipd.daemon.services.retirements import RETIRED_S
 from tests.support.virtual import call_without_thread, in_virtual_time
 from tests.unit.daemon.services.test_missing import GONE, restart
@@ -88,6 +90,15 @@ async def test_the_deletion_of_its_file_retires_an_instance_only_once_it_has_cra
         assert await host.announced() == await host.announced() == {"web": "80"}
         await host.list(CRASHED | {"defined_in": str(files[0])})
         assert await host.announced() == RETIRED
+        files[0].touch()
+        assert await host.announced() == {"web": GONE}
+
+
+@pytest.mark.parametrize(("extra", "expected"), [(0, 1), (1, 0)])
+def test_the_paths_of_a_service_are_remembered_up_to_a_limit(extra, expected):
+    missing = MissingServices()
+    missing.expect([Service("web", port, defined_in="/" * (FILES_LENGTH_MAX + extra)) for port in (80, 81)])
+    assert len(missing.record()["files"]) == expected
 
 
 @pytest.mark.parametrize(
