@@ -51,6 +51,9 @@ class NameAgreement:
         self._answer: frozenset[str] = frozenset()
         self._has_failed = False
         self._others_at_answer: Answers = {}
+        self._outdated: frozenset[str] = (
+            frozenset()
+        )  # This member's answers have dropped these, unlike those of others.
 
     def note_lookup(self, now: float) -> None:
         self.unanswered_since = min(self.unanswered_since, now)
@@ -61,6 +64,8 @@ class NameAgreement:
     def note_answer(self, answer: Collection[str], others: Answers) -> None:
         if self._answer != frozenset(answer):
             self.dispute = None  # Answers that keep changing come from a pool.
+        dropped = (self._outdated | self._answer).difference(answer)
+        self._outdated = dropped & {host for hosts in others.values() for host in hosts}
         self._answer = frozenset(answer)
         self._others_at_answer = others
         self._has_failed = False
@@ -75,8 +80,12 @@ class NameAgreement:
         """Return the addresses to take in place of an answer, if any. The majority decides, and then the first name."""
         if not self._has_failed and now < self.unanswered_since + OVERDUE_S:
             return frozenset()
-        if now < self.unanswered_since + FOLLOW_AFTER_S:
-            others = {name: hosts for name, hosts in others.items() if hosts != self._others_at_answer.get(name)}
+        has_waited = now >= self.unanswered_since + FOLLOW_AFTER_S
+        others = {
+            name: hosts
+            for name, hosts in others.items()
+            if hosts != self._others_at_answer.get(name) or (has_waited and not hosts <= self._outdated)
+        }
         if not others:
             return frozenset()
         votes = Counter(others.values())

@@ -16,8 +16,8 @@ may answer. A final dot prevents that, but also bypasses /etc/hosts. The error d
 | SERVFAIL for A, a record for AAAA | The IPv6 address          | The IPv6 address                               |
 
 So EAI_NONAME proves nothing. This module walks the search list itself, and asks the system's resolver for each *form*
-of the name with a final dot. It never goes beyond the form that has answered before, and only the first form may be
-answered by a wildcard.
+of the name with a final dot. It never goes beyond the form that has answered before, and a wildcard may answer only the
+first form, or a name with a dot as it is written.
 """
 
 from __future__ import annotations
@@ -72,7 +72,8 @@ class NameLookup:
                 if errors and found.isdisjoint(expected):
                     if any_works and form != self._form and any(one.errno == socket.EAI_AGAIN for one in errors):
                         break
-                    if _is_wildcard(form, found):
+                    is_written_in_full = "." in self._name and form == f"{self._name}."
+                    if not is_written_in_full and _is_wildcard(form, found):
                         raise OSError(0, "only a wildcard record of a search domain matches")
             except OSError as error:
                 if form == self._form:

@@ -89,6 +89,8 @@ def test_a_wildcard_counts_for_the_first_form_and_hides_no_real_record(zone, tmp
         look_up("app")
     (tmp_path / "resolv.conf").write_text("search wild\n")
     assert look_up("app") == {WILD}
+    (tmp_path / "resolv.conf").write_text("search corp\noptions ndots:5\n")
+    assert look_up("app.wild") == {WILD}
 
 
 @pytest.mark.parametrize(("options", "address"), [("", A), ("options rotate ndots:2", B)])

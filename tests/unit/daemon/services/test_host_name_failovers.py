@@ -256,6 +256,16 @@ async def test_a_checker_whose_stale_answer_turns_into_a_failure_follows_the_oth
         assert first.used() == {B}
 
 
+@in_virtual_time
+async def test_a_checker_that_has_seen_a_failover_does_not_follow_a_stale_answer_back():
+    async with checkers((DB,), (DB,)) as [first, _]:
+        first.zone[NAME] = [B]
+        await trio.sleep(3 * STEP_S)
+        first.zone[NAME] = None
+        await trio.sleep(60)
+        assert first.states[-1] == {B: ""}
+
+
 @pytest.mark.parametrize("record", [None, HANG])
 @in_virtual_time
 async def test_a_checker_does_not_return_to_the_address_of_one_that_has_had_no_answer_for_longer(record):
