@@ -20,6 +20,7 @@ from gossipd.ctl.connection import TIMEOUT_S, connect, explicit_address, is_loca
 from gossipd.ctl.text.output import CommandFailed, Exit, json_text, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.terminal import terminal_size
+from gossipd.model.health.troubles import TroubleCause
 
 COUNT_MAX = 10**6  # The upper limit of the options that count members.
 NAGIOS_TIMEOUT_S = 5.0  # The default of --timeout with --nagios, because NRPE gives a plug-in 10 s.
@@ -101,7 +102,8 @@ class _Wait:
         if report.members_needed:
             goals.append(f"{self.members_min} live members ({self.members_min - report.members_needed} so far)")
         if report.is_starting:
-            goals.append("this node to join")
+            has_joined = all(one.members for one in report.health.troubles if one.cause == TroubleCause.STARTING)
+            goals.append("the former members to be found" if has_joined else "this node to join")
         elif report.troubles:
             goals.append(f"{pluralize(report.trouble_count, 'trouble')} to end")
         return goals

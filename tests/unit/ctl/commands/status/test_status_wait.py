@@ -124,6 +124,7 @@ def test_a_tolerated_failure_does_not_make_up_for_unfinished_tests(ctl, daemon, 
     [
         ([CRASHED], [], "1 trouble", "1 trouble to end"),
         ([CRASHED, OVERLOADED, trouble_record("restart")], [], "2 troubles", "2 troubles to end"),
+        ([STARTING | {"Members": ["db3"]}], [], "still starting", "the former members to be found"),
         ([], ["--members=5"], "2 more needed", "5 live members (3 so far)"),
         (
             [STARTING],
