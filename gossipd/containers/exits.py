@@ -11,7 +11,7 @@ import os
 import select
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -24,6 +24,7 @@ ASK_AGAIN_S = 0.01  # Podman may need a moment to notice an exit.
 ASKS_MAX = 100
 PODMAN_MIN = 5  # Earlier major versions may lack StoppedByUser.
 _QUIET_STATUSES = 0, 128 + signal.SIGINT, 128 + signal.SIGTERM
+_RELOAD_SIGNALS = {str(signal.Signals[f"SIG{name}"].value): name for name in ("HUP", "USR1", "USR2", "WINCH")}
 
 
 class Exit(Enum):
@@ -35,9 +36,10 @@ class Exit(Enum):
 
 @dataclass
 class _Watch:
-    pid: int
+    details: dict[str, Any]
     is_podman: bool
     exit: Exit = Exit.UNKNOWN
+    was_told_to_stop: bool = False
     was_signalled: bool = False  # Podman then counts each exit as requested, even long after a SIGHUP.
     has_lost_engine: bool = False  # Docker has ended since it last listed the container as running.
 
@@ -51,15 +53,16 @@ class Exits:
         self._watches: dict[str, _Watch] = {}
         self.podman_version = 0  # This is the major version, or 0 for Docker.
 
-    def watch(self, pids: dict[str, int]) -> None:
-        """Follow the containers that have these main processes, in addition."""
-        for id, pid in pids.items():
-            if id in self._watches and self._watches[id].pid == pid:
+    def watch(self, running: Iterable[dict[str, Any]]) -> None:
+        """Follow the containers that have these details, in addition."""
+        for details in running:
+            id, pid = details["Id"], details["State"].get("Pid")
+            if id in self._watches and self._watches[id].details["State"].get("Pid") == pid:
                 self._watches[id].has_lost_engine = False
                 continue
             self.forget(id)
             if len(self._watches) < WATCHED_MAX:
-                watch = self._watches[id] = _Watch(pid, bool(self.podman_version))
+                watch = self._watches[id] = _Watch(details, bool(self.podman_version))
                 if self.podman_version >= PODMAN_MIN:
                     with suppress(OSError, TypeError, OverflowError, RuntimeError):  # The exit stays unknown.
                         Thread(target=self._await, args=(id, watch, FileIO(os.pidfd_open(pid))), daemon=True).start()
@@ -78,15 +81,17 @@ class Exits:
         for watch in [*self._watches.values()]:
             watch.has_lost_engine = not watch.is_podman
 
-    def note(self, event: dict[str, Any], was_told_to_stop: bool) -> None:
-        """Take in an event about a container."""
+    def note(self, event: dict[str, Any]) -> None:
+        """Take in an event about a container. The engine's list may have shown its result already."""
         watch = self._watches.get(event["Actor"]["ID"])
         if watch and watch.is_podman:
             watch.was_signalled |= event["Action"] == "kill"
             if event["Action"] == "stop":
                 watch.exit = Exit.REQUESTED
         elif watch and event["Action"] == "die":
-            watch.exit = _exit(was_told_to_stop, int(event["Actor"]["Attributes"].get("exitCode", 0)))
+            watch.exit = _exit(watch.was_told_to_stop, int(event["Actor"]["Attributes"].get("exitCode", 0)))
+        elif watch:
+            watch.was_told_to_stop |= is_stop_signal(event, watch.details)
 
     def _await(self, id: str, watch: _Watch, process: FileIO) -> None:
         with process:
@@ -101,6 +106,14 @@ class Exits:
                 watch.exit = _exit(bool(state.get("StoppedByUser")), state.get("ExitCode"))
                 return
             time.sleep(ASK_AGAIN_S)
+
+
+def is_stop_signal(event: dict[str, Any], details: dict[str, Any]) -> bool:
+    """Return True for the event `kill`, unless its signal is one that makes a server reload or reopen its files."""
+    number = (event["Actor"].get("Attributes") or {}).get("signal")
+    stop_signal = str(details["Config"].get("StopSignal")).upper().removeprefix("SIG")
+    is_reload = number in _RELOAD_SIGNALS and stop_signal not in (number, _RELOAD_SIGNALS[number])
+    return event["Action"] == "kill" and not is_reload
 
 
 def _exit(was_requested: bool, status: object) -> Exit:

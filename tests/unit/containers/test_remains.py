@@ -162,6 +162,13 @@ def test_a_successor_that_soon_vanishes_without_a_trace_continues_the_crash(host
     assert host.end(successor) == host.states(DECISION_S) == expected
 
 
+@pytest.mark.parametrize(("events", "expected"), [([("kill", 15), CRASH], {}), ([CRASH], STAYS)])
+def test_events_count_even_if_a_list_has_overtaken_them(host, events, expected):
+    host.start(WEB)
+    host.start(removable(Status="exited", ExitCode=1))
+    assert host.end(WEB, *events) == expected
+
+
 @pytest.mark.parametrize("has_live_restore", [False, True])
 def test_the_end_of_docker_is_no_request_to_end_its_containers(host, has_live_restore):
     host.start(WEB)
@@ -179,7 +186,7 @@ def test_only_the_latest_crashes_are_kept(host):
     host.docker.containers = {one["Id"]: one for one in all_}
     host.states()
     for one in all_:
-        host.engine.exits.note({"Action": "die", "Actor": {"ID": one["Id"], "Attributes": {"exitCode": "1"}}}, False)
+        host.engine.exits.note({"Action": "die", "Actor": {"ID": one["Id"], "Attributes": {"exitCode": "1"}}})
     host.docker.containers = {}
     assert host.states() == {one["Id"]: "crashed" for one in all_[1:]}
 
@@ -290,9 +297,9 @@ def podman_exit(lab, states, version=5, events=()):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(exits, "ASK_AGAIN_S", 0)
         patch.setattr(exits, "Thread", lambda target, args, daemon: SimpleNamespace(start=lambda: threads.append(args)))
-        known.watch({"web": process.pid})
+        known.watch([removable("web", Pid=process.pid)])
         for action in events:
-            known.note({"Action": action, "Actor": {"ID": "web"}}, False)
+            known.note({"Action": action, "Actor": {"ID": "web"}})
         process.kill()
         for arguments in threads:
             known._await(*arguments)
@@ -323,7 +330,7 @@ def test_podman_is_asked_when_the_main_process_exits(states, options, expected):
 
 def test_only_so_many_containers_are_watched():
     known = Exits(dict)
-    known.watch(dict.fromkeys(map(str, range(WATCHED_MAX + 1)), 0))
+    known.watch(removable(str(number)) for number in range(WATCHED_MAX + 1))
     for id in "0", str(WATCHED_MAX - 1), str(WATCHED_MAX):
-        known.note({"Action": "die", "Actor": {"ID": id, "Attributes": {"exitCode": "1"}}}, False)
+        known.note({"Action": "die", "Actor": {"ID": id, "Attributes": {"exitCode": "1"}}})
         assert known.of(id) is (Exit.UNKNOWN if id == str(WATCHED_MAX) else Exit.CRASHED)
