@@ -146,6 +146,13 @@ def test_an_outage_is_dated_from_the_loss_of_its_last_instance(history, outage_a
     assert alert_at <= begun["at"] <= alert_at + 3
 
 
+def test_a_late_alert_dates_an_outage_that_is_not_in_the_ledger_yet():
+    fleet = fleet_after("new a b c d; wait 45; service d; mail *; reboot b; wait 70; reboot a; mail d; wait 90")
+    first = fleet.promises.mails[0].document
+    assert first["summary"].startswith("Trouble (late): web is unavailable; d: web is down")
+    assert datetime.fromisoformat(first["groups"][0]["since"]).timestamp() == EPOCH + 115
+
+
 def test_a_drained_instance_is_not_said_to_be_down():
     _, second, *_ = mails_of(f"updates; {START}service a; wait 40; drain a; service c; wait 40")
     assert "a: drained or stopped (was: web is down: connection refused)" in second["text"]

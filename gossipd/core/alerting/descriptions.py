@@ -83,7 +83,7 @@ def describe(survey: Survey, sightings: Sequence[Sighting]) -> list[Described]:
 def facts_of(survey: Survey, sightings: Sequence[Sighting]) -> Iterator[Fact]:
     for group, _, topics, _ in describe(survey, sightings):
         short = group.shortened()
-        began = {seen.topic: survey.wall_time_of(_start_of(seen)) for seen in survey.sightings.of(topics)}
+        began = {seen.topic: survey.wall_time_of(start_of(seen)) for seen in survey.sightings.of(topics)}
         for topic in topics:
             # A topic may later be named without the older ones. Those that began together still share a group.
             step_s = 1.0 if topic.is_outage else QUIET_S
@@ -93,7 +93,7 @@ def facts_of(survey: Survey, sightings: Sequence[Sighting]) -> Iterator[Fact]:
             yield from _possible_outages(survey, group)
 
 
-def _start_of(seen: Sighting) -> float:
+def start_of(seen: Sighting) -> float:
     """Return when a topic began. `status` may know the start of an outage more exactly than its sighting does."""
     troubles = islice(seen.shown.troubles.values(), 1 if seen.topic.is_outage else 0)
     return min([seen.began, *(trouble.since for trouble in troubles if len(trouble.services) == 1)])
