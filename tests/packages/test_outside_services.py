@@ -55,8 +55,9 @@ def test_clients_follow_a_failover_and_the_database_is_not_confused_with_its_che
     web1.run(f"ip route del unreachable {new.host.host}")
 
     new.run("systemctl stop db")
-    lb.wait(f"grep 'check the server at {new.host.host}' /root/alerts", WITHIN_S)
-    assert all(f"check the server at {new.host.host}" in one.output("gossipctl status") for one in (lb, *checkers))
+    advice = f"check the server at {NAME} ({new.host.host})"
+    lb.wait(f"grep -F '{advice}' /root/alerts", WITHIN_S)
+    assert all(advice in one.output("gossipctl status") for one in (lb, *checkers))
     new.run("systemd-run python3 -m http.server -b :: 5432")
     lb.wait("grep 'All clear: db is available' /root/alerts", WITHIN_S)
 

@@ -153,6 +153,12 @@ def test_a_late_alert_dates_an_outage_that_is_not_in_the_ledger_yet():
     assert datetime.fromisoformat(first["groups"][0]["since"]).timestamp() == EPOCH + 115
 
 
+def test_an_outage_that_begins_during_a_doubt_is_not_dated_from_an_old_leave():
+    fleet = fleet_after("new a b; wait 30; leave a; wait 15; skip 20; service b; unlist b; wait 90")
+    [group] = fleet.promises.mails[-1].document["groups"]
+    assert group["cause"] == "outage" and datetime.fromisoformat(group["since"]).timestamp() > EPOCH + 20 * 3600
+
+
 def test_a_drained_instance_is_not_said_to_be_down():
     _, second, *_ = mails_of(f"updates; {START}service a; wait 40; drain a; service c; wait 40")
     assert "a: drained or stopped (was: web is down: connection refused)" in second["text"]

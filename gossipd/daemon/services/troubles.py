@@ -37,7 +37,7 @@ class ServiceTroubles:
         self._since: dict[tuple[str, ServiceState], dict[str, float]] = {}  # By ID and state, then by member.
         self._event_times: dict[str, float] = {}  # By member, for the events since the troubles were last read.
         self._outage_since: dict[str, float] = {}  # By service, for those of which no instance is up.
-        self._served: set[str] = set()  # The services that were up on only some of their members at the last reading.
+        self._served: set[str] = set()  # The services that are not up everywhere, and that this process has seen up.
         self._all_drained: set[str] = set()  # The services whose outage is the trouble of their drained instances.
         self._recurrence = Recurrence(AFTER_S)
         engine.add_listener(self._note_event)
@@ -113,7 +113,7 @@ class ServiceTroubles:
             for name in catalog.names_not_all_up()
             if sees_cluster and not catalog.up(name)
         }
-        self._served = set(filter(catalog.up, catalog.names_not_all_up()))
+        self._served = {name for name in catalog.names_not_all_up() if catalog.up(name) or name in self._served}
         troubled = catalog.troubled(self._engine.node.name)
         self._all_drained = {
             name for name in self._outage_since if all(one.state is ServiceState.DRAINED for one in troubled[name])
