@@ -19,7 +19,9 @@ from io import FileIO
 from threading import Thread
 from typing import Any
 
-WATCHED_MAX = 256  # Each of Podman's containers takes a thread and a descriptor. A list has room for no more.
+from gossipd.config.service_lists import INSTANCES_MAX
+
+WATCHED_MAX = INSTANCES_MAX  # Each of Podman's containers takes a thread and a descriptor.
 ASK_AGAIN_S = 0.01  # Podman may need a moment to notice an exit.
 ASKS_MAX = 100
 PODMAN_MIN = 5  # Earlier major versions may lack StoppedByUser.
