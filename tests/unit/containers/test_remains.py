@@ -181,6 +181,17 @@ def test_the_end_of_docker_is_no_request_to_end_its_containers(host, has_live_re
         assert host.end(WEB) == STAYS
 
 
+def test_a_crash_keeps_its_id_through_a_restart_and_the_next_one_has_another(host):
+    def crash(details):
+        host.start(details)
+        host.end(details, CRASH)
+        return host.items()[0]["crash_id"]
+
+    first = crash(WEB)
+    host.restart()
+    assert host.states() == STAYS and host.items()[0]["crash_id"] == first != crash(removable(id="new"))
+
+
 def test_only_the_latest_crashes_are_kept(host):
     all_ = [removable(f"web-{number}") for number in range(REMAINS_MAX + 1)]
     host.docker.containers = {one["Id"]: one for one in all_}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 import trio
 
@@ -70,6 +72,18 @@ async def test_a_dismissal_hides_no_further_crash(tmp_path):
         assert await host.list(CRASHED, sibling | {"held": "crashed"}) == {"web": "81:down:exited"}
         await host.supervisor.dismiss("web")
         assert (await host.list(WEB), await host.list(CRASHED)) == ({"web": "80"}, {"web": GONE})
+
+
+@pytest.mark.parametrize(("crash_id", "expected"), [("first", {}), ("second", {"web": GONE})])
+@in_virtual_time
+async def test_a_dismissal_hides_no_crash_that_happens_while_the_daemon_is_down(tmp_path, crash_id, expected):
+    async with a_host(tmp_path) as host:
+        await host.list(CRASHED | {"crash_id": "first"})
+        await host.supervisor.dismiss("web")
+    host.file.write_text(json.dumps({"services": [CRASHED | {"crash_id": crash_id}]}))
+    (tmp_path / "snapshot").touch()
+    async with a_host(tmp_path) as host:
+        assert await host.announced() == expected
 
 
 @in_virtual_time
