@@ -97,6 +97,13 @@ def overloaded(*members: str) -> Trouble:
     return Trouble(TroubleCause.OVERLOAD, members, 1.0, "slow", advise("wait"))
 
 
+def test_the_counts_include_a_failed_member_that_only_the_snapshot_lists():
+    machine = Machine(down=["bea"])
+    machine.still_failed = lambda now: [SimpleNamespace(name="cal")]
+    assert machine.health.census() == (4, ["bea", "cal"])
+    assert machine.health.status_line() == "4 members, 2 failed"
+
+
 def test_each_trouble_of_this_machine_has_its_reason_and_advice():
     machine = Machine(changed=["node.name", "rpc.tcp"], waiting_for="eth0")
     machine.faults.report("snapshot", Fault(TroubleCause.DISK, "disk full", advise("run:", command("df -h"))))

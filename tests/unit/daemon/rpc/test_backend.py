@@ -26,16 +26,15 @@ def a_quiet_backend() -> Backend:
     node.is_adding_members = node.has_unsent_events = False
     node.address = ("10.0.0.5", 7946)
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
-    node.stats, node.member_count, node.failed = lambda: {"members": "3"}, lambda: 3, lambda: ["bea"]
+    node.stats = lambda: {"members": "3"}
     node.departures, node.jobs = Departures(), JobTable()
-    node.host = Fake(missed_departures=Fake(still_failed=lambda now: []))
     engine = Fake(node=node, tags={"role": "web"}, port=Fake(counters={"c": 1}), counters={"a": 2})
     engine.clock, engine.wall = lambda: 7.5, lambda moment: moment + 1000
     parts = {
         "engine": engine,
         "alerts": Fake(silences=list),
         "settings": Fake(config=Config()),
-        "health": Fake(status_line=lambda: "3 members"),
+        "health": Fake(status_line=lambda: "3 members", census=lambda: (3, ["bea"])),
         "seeds": Fake(report=lambda with_secrets: {}, pending=lambda with_secrets: {}),
         "handler_failures": dict,
         "reset_failed": None,
