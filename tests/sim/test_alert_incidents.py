@@ -153,6 +153,13 @@ def test_a_late_alert_dates_an_outage_that_is_not_in_the_ledger_yet():
     assert datetime.fromisoformat(first["groups"][0]["since"]).timestamp() == EPOCH + 115
 
 
+def test_a_second_outage_of_an_incident_is_not_dated_by_the_first():
+    first = "updates; new a; mail a; service a; wait 90; new b c; service c; service a; wait 70"
+    last = fleet_after(f"{first}; service a; wait 3; stop c; wait 35; service b; wait 5").promises.mails[-1].document
+    [since] = (group["since"] for group in last["groups"] if group["services"] == ["web"])
+    assert datetime.fromisoformat(since).timestamp() == EPOCH + 198
+
+
 def test_an_outage_that_begins_during_a_doubt_is_not_dated_from_an_old_leave():
     fleet = fleet_after("new a b; wait 30; leave a; wait 15; skip 20; service b; unlist b; wait 90")
     [group] = fleet.promises.mails[-1].document["groups"]
