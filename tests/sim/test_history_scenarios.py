@@ -451,6 +451,12 @@ RACES = {
         "new a b; new c; split c; event c; wait 12; kill a; reinstall a; poweroff a; wait 70; start_behind a",
         731000957,
     ),
+    "a member comes and goes beyond a split, and the other side has reaped one": (
+        "seeds temporary; new a b c d e; wait 5; restart b; wait 35; split a d; wait 15; kill c; wait 70; new f g h; "
+        "wait 1; new i; event e; wait 1; new j; wait 15; poweroff j; wait 5; poweroff e; wait 15; skip 25; wait 105.3; "
+        "stop_daemon a; wait 3; leave g; start c; wait 1; start j; start e; start a",
+        347862381,
+    ),
 }
 
 

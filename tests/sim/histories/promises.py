@@ -205,7 +205,7 @@ class Promises:
         for observer in self._model.running():
             status = str(status_at(self._world.hosts[observer.name], machine.name))
             is_withheld = machine.name in self._processes[observer.name].node.serf.snapshot.withheld
-            if status and is_withheld and self._may_be_reaped(machine):
+            if status and is_withheld and (self._may_be_reaped(machine) or self._was_beyond_split(machine)):
                 self._excuse("1 agreement", "a returning node keeps a reaped member to itself")
             elif status or not self._may_be_reaped(machine):
                 views[status, self._stop_at(observer.name, machine)] = observer.name
@@ -225,6 +225,17 @@ class Promises:
         )
         return self._world.now > min(machine.ended_at, *times) + LISTED_S
 
+    def _was_beyond_split(self, machine: Machine) -> bool:
+        """Return True if a member never met a machine, and could reap another one before it met those that did."""
+        model, name = self._model, machine.name
+        knowing = [one.name for one in model.machines.values() if name in one.met]
+        return any(
+            min((one.seen_alive.get(peer, inf) for peer in knowing), default=0) > fault + LISTED_S
+            for one in model.running()
+            for fault in model.faults
+            if name not in one.met and one.created_at < fault
+        )
+
     def _allowed_statuses(self, observer: Machine, machine: Machine) -> dict[str, str]:
         """Return each status that a departed machine may have, with its exception. The status "" means unlisted."""
         model, now, name = self._model, self._world.now, machine.name
@@ -242,6 +253,8 @@ class Promises:
             allowed[""] = REAPED
         elif name in model.forgotten_at and (is_unordered or met_at < model.forgotten_at[name]):
             allowed[""] = "the name was once forgotten"
+        elif self._was_beyond_split(machine) and name not in observer.met:
+            allowed[""] = "it came and went beyond a split"
         if is_unordered or not any(now < one.met[name] + LISTED_S for one in machine.witnesses & running):
             reason = REAPED if now > machine.ended_at + LISTED_S else "no witness runs"
             allowed.setdefault("failed", reason)
