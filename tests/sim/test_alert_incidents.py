@@ -293,6 +293,16 @@ def test_a_member_that_has_not_seen_the_end_gives_an_upper_bound_for_the_duratio
     assert fnmatch(over["summary"], "All clear: *; it lasted at most 2m2?s")
 
 
+def test_an_end_that_another_member_has_recorded_during_a_suspension_is_an_upper_bound():
+    history = "new a; mail *; flap a 6 8 20; wait 60; new b; wait 3; suspend a; wait 15; skip 25; restore a; wait 50"
+    assert "The outage of web lasted at most 3m2" in mails_of(history)[0]["text"]
+
+
+def test_a_lone_member_that_dismisses_its_instance_reports_no_outage_that_it_cannot_see():
+    history = "new a b; wait 5; split a; wait 90; stop_daemon a; service b; unlist b dismissal; wait 90"
+    assert not any("unavailable" in mail.document["summary"] for mail in fleet_after(history).promises.mails)
+
+
 def test_instances_that_restart_slowly_in_turn_send_no_alert():
     fleet = fleet_after(START + "second c steady")
     announce = fleet._processes["c"].node.serf.local_node.set_service_states
