@@ -303,6 +303,12 @@ def test_a_lone_member_that_dismisses_its_instance_reports_no_outage_that_it_can
     assert not any("unavailable" in mail.document["summary"] for mail in fleet_after(history).promises.mails)
 
 
+def test_the_end_of_an_outage_does_not_clear_an_instance_that_has_only_just_returned():
+    outage = "updates; new a b c; mail b; stop_daemon a; service b; wait 90"
+    _, update, *_ = mails_of(f"{outage}; start a; service c; wait 27; service b; wait 35; service b; wait 90")
+    assert [(group["cause"], group["members"]) for group in update["resolved"]] == [("outage", ["a"])]
+
+
 def test_instances_that_restart_slowly_in_turn_send_no_alert():
     fleet = fleet_after(START + "second c steady")
     announce = fleet._processes["c"].node.serf.local_node.set_service_states
