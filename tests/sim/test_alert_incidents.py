@@ -309,6 +309,12 @@ def test_the_end_of_an_outage_does_not_clear_an_instance_that_has_only_just_retu
     assert [(group["cause"], group["members"]) for group in update["resolved"]] == [("outage", ["a"])]
 
 
+def test_news_follows_30_seconds_after_an_update_whose_sender_still_held_it():
+    starting = "updates; new a b c; service b; wait 60; new d; service d; wait 1; new e; wait 0.01; service a; wait 90"
+    *_, back, news = fleet_after(f"{starting}; cut a; wait 35; start a; wait 120", seed=624541721).promises.mails
+    assert ("instance", "d") in news.facts - back.facts and 30 <= news.at - back.at < 40
+
+
 def test_instances_that_restart_slowly_in_turn_send_no_alert():
     fleet = fleet_after(START + "second c steady")
     announce = fleet._processes["c"].node.serf.local_node.set_service_states

@@ -22,7 +22,7 @@ def apply(fleet, history):
         fleet.apply(step)
 
 
-def fleet_after(history):
-    fleet = AlertFleet(new_world(1))
+def fleet_after(history, seed=1):
+    fleet = AlertFleet(new_world(seed))
     apply(fleet, history)
     return fleet
