@@ -451,6 +451,10 @@ RACES = {
         "new a b; new c; split c; event c; wait 12; kill a; reinstall a; poweroff a; wait 70; start_behind a",
         731000957,
     ),
+    "a missing member at this node's own address stays in its snapshot": (
+        "new a b c; wait 0.3; kill a; wait 12; replace a d; suspend c; week restarting",
+        624542130,
+    ),
     "a member comes and goes beyond a split, and the other side has reaped one": (
         "seeds temporary; new a b c d e; wait 5; restart b; wait 35; split a d; wait 15; kill c; wait 70; new f g h; "
         "wait 1; new i; event e; wait 1; new j; wait 15; poweroff j; wait 5; poweroff e; wait 15; skip 25; wait 105.3; "
