@@ -1,5 +1,6 @@
 """Whole incidents: what the person on call reads, and when."""
 
+import re
 from datetime import datetime
 from fnmatch import fnmatch
 from functools import partial
@@ -313,6 +314,17 @@ def test_news_follows_30_seconds_after_an_update_whose_sender_still_held_it():
     starting = "updates; new a b c; service b; wait 60; new d; service d; wait 1; new e; wait 0.01; service a; wait 90"
     *_, back, news = fleet_after(f"{starting}; cut a; wait 35; start a; wait 120", seed=624541721).promises.mails
     assert ("instance", "d") in news.facts - back.facts and 30 <= news.at - back.at < 40
+
+
+@pytest.mark.parametrize(("wait_s", "durations"), [(45, ["1m45s"]), (200, [])])  # In 200 s, the removal is recorded.
+def test_an_outage_does_not_last_until_a_dismissal_after_which_the_service_has_returned(wait_s, durations):
+    late, *_ = mails_of(f"new a; wait 5; mail a; service a; wait 60; unlist a dismissal; wait {wait_s}; service a")
+    assert "web is available" in late["text"] and re.findall(r"outage of web lasted (\w+)", late["text"]) == durations
+
+
+def test_a_drained_member_is_not_said_to_have_failed_with_another_drained_one():
+    first, *_ = mails_of(f"{START}drain a; drain b; wait 5; kill a; wait 60")
+    assert "b: web is drained; no instance is up" in first["text"] and "these members have failed" not in first["text"]
 
 
 def test_instances_that_restart_slowly_in_turn_send_no_alert():

@@ -90,7 +90,8 @@ def _groups(
         if cause is TroubleCause.OUTAGE or (cause and not is_drained_and_gone):
             is_explained = instance.member.name == own_name and instance.id in explained
             is_separate = is_explained and instance.state is ServiceState.DOWN
-            key = instance.id, instance.state, instance.reason, is_separate, has_left(instance), is_outside(instance)
+            departure = has_left(instance), is_drained_and_gone
+            key = instance.id, instance.state, instance.reason, is_separate, departure, is_outside(instance)
             groups.setdefault(key, _Group(cause, [])).instances.append(instance)
     yield from groups.values()
 
