@@ -455,6 +455,10 @@ RACES = {
         "new a b c; wait 0.3; kill a; wait 12; replace a d; suspend c; week restarting",
         624542130,
     ),
+    "a node with a full disk restarts while only a frozen daemon has its event": (
+        "new a b c; wait 35; split b; pause a 70; disk c full; event c; wait 3; restart c; wait 45; new d; wait 24",
+        624543897,
+    ),
     "a member comes and goes beyond a split, and the other side has reaped one": (
         "seeds temporary; new a b c d e; wait 5; restart b; wait 35; split a d; wait 15; kill c; wait 70; new f g h; "
         "wait 1; new i; event e; wait 1; new j; wait 15; poweroff j; wait 5; poweroff e; wait 15; skip 25; wait 105.3; "

@@ -282,6 +282,11 @@ class Promises:
         if told is not None and (message.name.startswith("query") or not (has_mark or machine.disk_fault)):
             self._excuse("2 runs once", "neither its disk nor its peers have recorded the run")
             return
+        pauses = self._model.delays
+        was_frozen = any(at - SPREAD_S <= message.sent_at < machine.started_at <= at + s for at, s in pauses)
+        if told is not None and was_frozen and not has_mark:
+            self._excuse("2 runs once", "it restarted without a record while a frozen daemon had the event")
+            return
         self._expect("2 runs once", machine not in message.runs, f"{message.name} runs twice on {machine.name}")
         if message.sent_at < machine.created_at <= self._spread_until(message) + machine.created_lag_s:
             self._excuse("2 not before creation", "it was still on its way")
