@@ -308,6 +308,7 @@ def test_the_end_of_an_outage_does_not_clear_an_instance_that_has_only_just_retu
     outage = "updates; new a b c; mail b; stop_daemon a; service b; wait 90"
     _, update, *_ = mails_of(f"{outage}; start a; service c; wait 27; service b; wait 35; service b; wait 90")
     assert [(group["cause"], group["members"]) for group in update["resolved"]] == [("outage", ["a"])]
+    assert "web is up on a\n" in update["text"]
 
 
 def test_news_follows_30_seconds_after_an_update_whose_sender_still_held_it():
@@ -324,7 +325,7 @@ def test_an_outage_does_not_last_until_a_dismissal_after_which_the_service_has_r
 
 def test_a_drained_member_is_not_said_to_have_failed_with_another_drained_one():
     first, *_ = mails_of(f"{START}drain a; drain b; wait 5; kill a; wait 60")
-    assert "b: web is drained; no instance is up" in first["text"] and "these members have failed" not in first["text"]
+    assert first["summary"] == "Trouble: web is unavailable; b: web is drained; no instance is up"
 
 
 def test_instances_that_restart_slowly_in_turn_send_no_alert():

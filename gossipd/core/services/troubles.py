@@ -83,15 +83,15 @@ def _groups(
     causes = {ServiceState.DOWN: TroubleCause.SERVICE, ServiceState.DRAINED: TroubleCause.DRAINED}
     if is_outage and ServiceState.UP not in states:
         causes[min(states, key=_STATES_OF_OUTAGES.index)] = TroubleCause.OUTAGE
+    has_live_drain = any(one.state is ServiceState.DRAINED and one.member.status != "failed" for one in instances)
     groups: dict[object, _Group] = {}
     for instance in instances:
         is_drained_and_gone = instance.state is ServiceState.DRAINED and instance.member.status == "failed"
         cause = causes.get(instance.state)
-        if cause is TroubleCause.OUTAGE or (cause and not is_drained_and_gone):
+        if cause and (not is_drained_and_gone or (cause is TroubleCause.OUTAGE and not has_live_drain)):
             is_explained = instance.member.name == own_name and instance.id in explained
             is_separate = is_explained and instance.state is ServiceState.DOWN
-            departure = has_left(instance), is_drained_and_gone
-            key = instance.id, instance.state, instance.reason, is_separate, departure, is_outside(instance)
+            key = instance.id, instance.state, instance.reason, is_separate, has_left(instance), is_outside(instance)
             groups.setdefault(key, _Group(cause, [])).instances.append(instance)
     yield from groups.values()
 

@@ -56,6 +56,7 @@ class Promises:
         self._model = model
         self._processes = processes
         self._links: dict[tuple[Machine, Machine], float] = {}  # Since when two machines have listed each other.
+        self._reunions: dict[tuple[Machine, Machine], float] = {}  # When two met that had run apart for a day.
         self._audiences: list[tuple[float, Machine, bool, set[Machine]]] = []
         self._lossy_at = -inf
         self._parted_at: dict[tuple[Machine, float], float] = {}  # By observer, and by the time of the database's stop.
@@ -76,6 +77,9 @@ class Promises:
         running = model.running()
         lists = {(one, other) for one in running for other in running if self._lists(one, other)}
         pairs = [(one, other) for one in running for other in running if {(one, other), (other, one)} <= lists]
+        for one, other in set(pairs) - self._links.keys():
+            if now > max(one.met.get(other.name, -inf), one.started_at, other.started_at) + LISTED_S:
+                self._reunions[one, other] = now
         self._links = {pair: self._links.get(pair, now) for pair in pairs}
         for (one, other), since in self._links.items():
             if now >= since + SPREAD_S:
@@ -226,15 +230,11 @@ class Promises:
         return self._world.now > min(machine.ended_at, *times) + LISTED_S
 
     def _was_beyond_split(self, machine: Machine) -> bool:
-        """Return True if a member never met a machine, and could reap another one before it met those that did."""
-        model, name = self._model, machine.name
-        knowing = [one.name for one in model.machines.values() if name in one.met]
-        return any(
-            min((one.seen_alive.get(peer, inf) for peer in knowing), default=0) > fault + LISTED_S
-            for one in model.running()
-            for fault in model.faults
-            if name not in one.met and one.created_at < fault
-        )
+        """Return True if a machine has ended during a split of a day, and only one side has ever met it."""
+        name = machine.name
+        knowing = [one for one in self._model.running() if name in one.met]
+        later = {one for (one, other), at in self._reunions.items() if at > machine.ended_at and name not in other.met}
+        return bool(knowing) and later.issuperset(knowing)
 
     def _allowed_statuses(self, observer: Machine, machine: Machine) -> dict[str, str]:
         """Return each status that a departed machine may have, with its exception. The status "" means unlisted."""

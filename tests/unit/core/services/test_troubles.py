@@ -38,6 +38,14 @@ def test_no_instance_that_is_up_is_an_outage_unless_the_cluster_is_out_of_sight(
     assert causes(member(1, DOWN), member(2, UP, "failed"), sees_cluster=False) == ["service"]
 
 
+def test_a_drained_member_that_has_failed_is_part_of_an_outage_only_if_no_live_one_shows_that():
+    gone = member(2, DRAINED, "failed")
+    assert troubles(gone)[0][:3] == ("outage", ("m2",), "web is down: its member has failed; no instance is up")
+    assert [one[:3] for one in troubles(gone, member(3, DRAINED))] == [
+        ("outage", ("m3",), "web is drained; no instance is up")
+    ]
+
+
 def test_a_trouble_has_its_service_its_plural_and_the_member_of_its_advice_as_values():
     def values(*members):
         (trouble,) = service_troubles(catalog_of(*members), "m1", {}, lambda _: 1.0, sees_cluster=True)
