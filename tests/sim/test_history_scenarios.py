@@ -459,6 +459,11 @@ RACES = {
         "new a b c; wait 35; split b; pause a 70; disk c full; event c; wait 3; restart c; wait 45; new d; wait 24",
         624543897,
     ),
+    "a new node misses a leave message and stalls": (
+        "seeds temporary; new a b c d e; wait 5; wait 0.01; move a; wait 5; stop_daemon c; wait 5; poweroff a; new c; "
+        "wait 0.3; skip 1",
+        624544838,
+    ),
     "a member comes and goes beyond a split, and the other side has reaped one": (
         "seeds temporary; new a b c d e; wait 5; restart b; wait 35; split a d; wait 15; kill c; wait 70; new f g h; "
         "wait 1; new i; event e; wait 1; new j; wait 15; poweroff j; wait 5; poweroff e; wait 15; skip 25; wait 105.3; "
