@@ -50,6 +50,12 @@ def test_a_new_member_has_the_address_tags_cause_and_time_of_a_failure_and_an_ev
     assert [kind for _, kind, name in host.events if name == "c"] == ["member-join", "member-failed"]
 
 
+@pytest.mark.parametrize("end", ["kill", "cut", "poweroff"])
+def test_a_new_member_states_no_cause_of_a_failure_that_its_peer_has_not_seen_either(end):
+    world = play(f"new a b c; wait 5; kill a b; {end} c; wait 9; start a b; wait 15; new d; wait 1")
+    assert [world.hosts[name].core.member("c").reason for name in "ad"] == ["not seen since this node started"] * 2
+
+
 @pytest.mark.parametrize(
     "departure", ["stop c; wait 9; start c", "leave c; wait 9; start c", "move c; wait 9; kill c; start c"]
 )

@@ -29,7 +29,7 @@ class Cause(Enum):
     NO_RESPONSE = auto()
     """The member is silent, and nothing more specific is known."""
     MISSED_DEPARTURE = auto()
-    """The member is in the snapshot, but has not been seen since this node restarted."""
+    """This process has not seen the member, and neither the snapshot nor a peer says why it is gone."""
     UNKNOWN = auto()
     """Another node gave a reason that this version does not recognize."""
 
@@ -45,7 +45,7 @@ CAUSE_TEXT = {
 """The words with which `Dead.why` begins for each cause."""
 
 MISSED_DEPARTURE_REASON = CAUSE_TEXT[Cause.MISSED_DEPARTURE]
-"""The `Member.reason` of a member that is in the snapshot but has not been seen since this node restarted."""
+"""The `Member.reason` of a member with that cause."""
 
 
 def classify(why: str) -> Cause:

@@ -14,7 +14,7 @@ PORT_REFUSED = "port refused"
 STOPPED = "gossipd there was stopped"
 NO_RESPONSE = "no response"
 # This holds only for the node that observes it, so gossipd recognizes but never sends it.
-MISSED_DEPARTURE = "gone since this node last ran"
+MISSED_DEPARTURE = "not seen since this node started"
 
 _SENTENCES = (KEY_MISMATCH, OVERLOADED, PORT_REFUSED, STOPPED, NO_RESPONSE, MISSED_DEPARTURE)
 

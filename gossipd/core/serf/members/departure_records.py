@@ -71,7 +71,7 @@ class DepartureRecords(Component):
         horizon = self._snapshot.horizon
         is_behind = state.horizon < horizon  # The peer may have been away without noticing.
         records = (one for one in state.departures if one.ltime >= horizon or not (one.is_stale or is_behind))
-        entries = ((_entry_of(one, state, one.name in left, now), classify(one.why)) for one in records)
+        entries = ((_entry_of(one, state, one.name in left, now), _cause_of(one)) for one in records)
         news = [(entry, cause) for entry, cause in entries if self._is_news(entry)]
         due = {entry.name: service_names(entry.meta) for entry, _ in news if self._has_expired(entry, now)}
         if any(due.values()):  # The last member with a service is not reaped after a leave.
@@ -141,6 +141,10 @@ def _entry_of(record: DepartureRecord, state: PushPullState, has_left: bool, now
     if not has_left:
         return entry
     return replace(entry, stage=Stage.WAS_LEFT, last_stop=state.stops.get(entry.name, NO_STOP))
+
+
+def _cause_of(record: DepartureRecord) -> Cause:
+    return classify(record.why) if record.why else Cause.MISSED_DEPARTURE
 
 
 def _precedes(entry: Departure, prune: Prune) -> bool:

@@ -19,7 +19,7 @@ def test_the_sentences_keep_their_bytes() -> None:
         Cause.PORT_REFUSED: "port refused",
         Cause.STOPPED: "gossipd there was stopped",
         Cause.NO_RESPONSE: "no response",
-        Cause.MISSED_DEPARTURE: "gone since this node last ran",
+        Cause.MISSED_DEPARTURE: "not seen since this node started",
     }
 
 

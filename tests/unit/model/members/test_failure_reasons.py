@@ -15,7 +15,7 @@ from gossipd.model.members.failure_reasons import sentence_of, shows_daemon_ende
         ("port refused", True),
         ("gossipd there was stopped", True),
         ("no response", False),
-        ("gone since this node last ran", False),
+        ("not seen since this node started", False),
     ],
 )
 def test_each_sentence_is_recognized_only_at_the_start(sentence, has_ended):

@@ -122,7 +122,7 @@ def test_a_record_from_the_snapshot_is_reported_as_missing():
     record.reason = MISSED_DEPARTURE_REASON
     record.cause = Cause.MISSED_DEPARTURE
     (trouble,) = troubles(failed=[record])
-    assert (trouble.cause, trouble.reason) == ("missing", "not seen since this node restarted")
+    assert (trouble.cause, trouble.reason) == ("missing", "not seen since this node started")
 
 
 def test_every_known_cause_has_an_explanation():
