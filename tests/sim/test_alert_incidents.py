@@ -299,6 +299,13 @@ def test_an_end_that_another_member_has_recorded_during_a_suspension_is_an_upper
     assert "The outage of web lasted at most 3m2" in mails_of(history)[0]["text"]
 
 
+def test_a_relapse_that_a_member_has_missed_does_not_end_before_it_began():
+    first = "new a b c d; service c; kill a; wait 60; service c; wait 90"
+    _, _, relapse, *later = mails_of(f"{first}; suspend c; wait 60; restore c; cut b; wait 400")
+    (over,) = (mail for mail in later if mail["id"] == relapse["id"])
+    assert "The trouble lasted at most " in over["text"] and "lasted 0s" not in over["text"]
+
+
 def test_a_lone_member_that_dismisses_its_instance_reports_no_outage_that_it_cannot_see():
     history = "new a b; wait 5; split a; wait 90; stop_daemon a; service b; unlist b dismissal; wait 90"
     assert not any("unavailable" in mail.document["summary"] for mail in fleet_after(history).promises.mails)
