@@ -1,5 +1,7 @@
 """What members learn of departures from each other, and the confirmation of a leave."""
 
+from functools import partial
+
 import pytest
 
 from gossipd.core.serf import snapshot_format
@@ -15,6 +17,7 @@ from gossipd.core.serf.messages import (
     decode_push_pull,
     encode_push_pull,
 )
+from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.claim_verification import ClaimVerifier
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.errors import WireError
@@ -50,10 +53,28 @@ def test_a_new_member_has_the_address_tags_cause_and_time_of_a_failure_and_an_ev
     assert [kind for _, kind, name in host.events if name == "c"] == ["member-join", "member-failed"]
 
 
-@pytest.mark.parametrize("end", ["kill", "cut", "poweroff"])
-def test_a_new_member_states_no_cause_of_a_failure_that_its_peer_has_not_seen_either(end):
-    world = play(f"new a b c; wait 5; kill a b; {end} c; wait 9; start a b; wait 15; new d; wait 1")
-    assert [world.hosts[name].core.member("c").reason for name in "ad"] == ["not seen since this node started"] * 2
+@pytest.mark.parametrize(
+    ("history", "cause"),
+    [
+        ("kill a b c; wait 9; start a b; wait 15; new d; wait 1", Cause.MISSED_DEPARTURE),
+        ("cut c; wait 40; restart a; wait 15; split b; new d; wait 1; heal; wait 120", Cause.NO_RESPONSE),
+        ("new d; stop c; wait 9; split d; start c; wait 9; kill c; wait 20; heal; wait 90", Cause.PORT_REFUSED),
+    ],
+)
+def test_a_member_that_has_missed_a_failure_gives_its_cause_if_and_only_if_a_peer_knows_it(history, cause):
+    assert play(f"new a b c; wait 5; {history}").hosts["d"].core.member("c").cause is cause
+
+
+def test_frequent_stalls_do_not_keep_a_member_leaving_that_has_not_left():
+    fleet = Fleet(world := World(1, coordinates=False, push_pull_interval_s=10**6))
+    for step in ("new a b c", "wait 5"):
+        fleet.apply(step)
+    host = world.hosts["a"]
+    world.run_in_core(host, partial(host.core.serf.roster.apply_leave_intent, "c", host.core.member("c").ltime + 1))
+    assert status_at(host, "c") == "leaving"
+    for step in ["wait 10", "pause a 1.6"] * 2:
+        fleet.apply(step)
+    assert status_at(host, "c") == "alive"
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ class Cause(Enum):
     NO_RESPONSE = auto()
     """The member is silent, and nothing more specific is known."""
     MISSED_DEPARTURE = auto()
-    """This process has not seen the member, and neither the snapshot nor a peer says why it is gone."""
+    """This process knows the member only from the snapshot, or from a peer's record that has no cause."""
     UNKNOWN = auto()
     """Another node gave a reason that this version does not recognize."""
 

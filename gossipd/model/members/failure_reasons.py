@@ -13,7 +13,7 @@ OVERLOADED = "gossipd there responds late or not at all, but its machine does"
 PORT_REFUSED = "port refused"
 STOPPED = "gossipd there was stopped"
 NO_RESPONSE = "no response"
-# This holds only for the node that observes it, so gossipd recognizes but never sends it.
+# This one may change: it holds only for the node that observes it, and is never sent.
 MISSED_DEPARTURE = "not seen since this node started"
 
 _SENTENCES = (KEY_MISMATCH, OVERLOADED, PORT_REFUSED, STOPPED, NO_RESPONSE, MISSED_DEPARTURE)

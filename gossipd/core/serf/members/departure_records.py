@@ -72,7 +72,7 @@ class DepartureRecords(Component):
         is_behind = state.horizon < horizon  # The peer may have been away without noticing.
         records = (one for one in state.departures if one.ltime >= horizon or not (one.is_stale or is_behind))
         entries = ((_entry_of(one, state, one.name in left, now), _cause_of(one)) for one in records)
-        news = [(entry, cause) for entry, cause in entries if self._is_news(entry)]
+        news = [(entry, cause) for entry, cause in entries if self._is_news(entry, cause)]
         due = {entry.name: service_names(entry.meta) for entry, _ in news if self._has_expired(entry, now)}
         if any(due.values()):  # The last member with a service is not reaped after a leave.
             provided = {service for member in self._table.values() for service in service_names(member.meta)}
@@ -81,7 +81,7 @@ class DepartureRecords(Component):
             }
         return sorted((pair for pair in news if pair[0].name not in due), key=lambda pair: pair[0].since)
 
-    def _is_news(self, entry: Departure) -> bool:
+    def _is_news(self, entry: Departure, cause: Cause) -> bool:
         """Return True unless this node knows the member firsthand, has later news of it, or has dropped it."""
         name = entry.name
         roster = self._roster
@@ -91,7 +91,7 @@ class DepartureRecords(Component):
         if entry.status is LEFT and intent and not intent.is_leave and intent.ltime > entry.ltime:
             return False
         if member := self._table.get(name):
-            return member.is_secondhand and _is_later(entry, member)
+            return member.is_secondhand and (_is_later(entry, member) or _adds_cause(entry, cause, member))
         known = self._departures.get(name)
         if known and (known.stage in UNREPORTED or (known.stage is Stage.MISSING and not _is_later(entry, known))):
             return False
@@ -145,6 +145,11 @@ def _entry_of(record: DepartureRecord, state: PushPullState, has_left: bool, now
 
 def _cause_of(record: DepartureRecord) -> Cause:
     return classify(record.why) if record.why else Cause.MISSED_DEPARTURE
+
+
+def _adds_cause(entry: Departure, cause: Cause, known: Member) -> bool:
+    is_same_failure = entry.ltime == known.ltime and entry.status is known.status is FAILED
+    return is_same_failure and known.cause is Cause.MISSED_DEPARTURE and cause is not known.cause
 
 
 def _precedes(entry: Departure, prune: Prune) -> bool:
