@@ -303,6 +303,7 @@ def test_a_relapse_that_a_member_has_missed_does_not_end_before_it_began():
     first = "new a b c d; service c; kill a; wait 60; service c; wait 90"
     _, _, relapse, *later = mails_of(f"{first}; suspend c; wait 60; restore c; cut b; wait 400")
     (over,) = (mail for mail in later if mail["id"] == relapse["id"])
+    assert "the all-clear waits for at least 5m without a failure" in relapse["text"]
     assert "The trouble lasted at most " in over["text"] and "lasted 0s" not in over["text"]
 
 
