@@ -149,9 +149,10 @@ class Promises:
             self._check_delivery(message)
         if len(running) > 1:
             self._check_instances({(one, other): CALM_S for one in running for other in running})
+        foreign = [name for one in self._model.machines.values() for name in one.former_peers]
         for observer in running:
-            if observer.former_peers:
-                self._excuse("4 status", "it lists its former cluster as failed, and may use it as a last resort")
+            if observer.former_peers or any(status_at(self._world.hosts[observer.name], name) for name in foreign):
+                self._excuse("4 status", "it lists a former cluster as failed, and may use it as a last resort")
                 continue
             if len(running) > 1:
                 self._check_removals(observer)
@@ -187,9 +188,13 @@ class Promises:
     def _check_strangers(self, observer: Machine) -> None:
         """Check that a member lists neither the former peers of a moved machine, nor a retired one as failed."""
         host, model = self._world.hosts[observer.name], self._model
-        foreign = [name for one in model.machines.values() if one is not observer for name in one.former_peers]
-        listed = [name for name in foreign if status_at(host, name)]
-        self._expect("1 no strangers", not listed, f"{observer.name} lists {listed} of another cluster")
+        for moved in (one for one in model.machines.values() if one.former_peers and one is not observer):
+            listed = [name for name in moved.former_peers if status_at(host, name)]
+            others = (one for one in model.machines.values() if one is not moved)
+            if listed and any(moved.created_at <= one.created_at <= moved.joined_at for one in others):
+                self._excuse("1 no strangers", "the first contact of a moved machine may have been a new one")
+            else:
+                self._expect("1 no strangers", not listed, f"{observer.name} lists {listed} of another cluster")
         for machine in model.departed():
             if machine.has_retired and observer in machine.witnesses and not model.unmet.get(machine.name):
                 text = f"{observer.name} saw {machine.name} retire, and lists it as failed"
