@@ -1,7 +1,7 @@
 """The sentences that say why a member failed, and how to recognize them.
 
 A dead message begins its `why` with one of these sentences, and other nodes, whatever their version,
-recognize the cause by it. The sentences are therefore part of the protocol and must not change.
+recognize the cause by it. Those that are sent are therefore part of the protocol and must not change.
 
 The core works with the enum in `core/swim/causes.py`. There is none here, because its import would slow down gossipctl.
 """
@@ -13,7 +13,7 @@ OVERLOADED = "gossipd there responds late or not at all, but its machine does"
 PORT_REFUSED = "port refused"
 STOPPED = "gossipd there was stopped"
 NO_RESPONSE = "no response"
-# This one may change: it holds only for the node that observes it, and is never sent.
+# This holds only for the node that observes it, and is never sent.
 MISSED_DEPARTURE = "not seen since this node started"
 
 _SENTENCES = (KEY_MISMATCH, OVERLOADED, PORT_REFUSED, STOPPED, NO_RESPONSE, MISSED_DEPARTURE)

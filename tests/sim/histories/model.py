@@ -42,6 +42,7 @@ class Machine:
     is_suspended: bool = False  # It counts as failed, but its memory has been saved.
     suspended_s: float = 0.0  # How long its clocks have stood still in all.
     former_peers: tuple[str, ...] = ()  # The members of the cluster from which it was moved.
+    has_met_new_node_first: bool = False  # It was moved, and first listed a machine that is newer than itself.
     found_at: float = inf  # When its current process first listed another member.
     joined_at: float = inf  # When it was first in touch with another member.
     met: dict[str, float] = field(default_factory=dict)  # When it was last in touch with each name.

@@ -78,6 +78,8 @@ class Promises:
         lists = {(one, other) for one in running for other in running if self._lists(one, other)}
         pairs = [(one, other) for one in running for other in running if {(one, other), (other, one)} <= lists]
         for one, other in set(pairs) - self._links.keys():
+            if one.former_peers and not one.met and other.created_at >= one.created_at:
+                one.has_met_new_node_first |= all(one not in pair for pair in self._links)
             if now > max(one.met.get(other.name, -inf), one.started_at, other.started_at) + LISTED_S:
                 self._reunions[one, other] = now
         self._links = {pair: self._links.get(pair, now) for pair in pairs}
@@ -190,9 +192,8 @@ class Promises:
         host, model = self._world.hosts[observer.name], self._model
         for moved in (one for one in model.machines.values() if one.former_peers and one is not observer):
             listed = [name for name in moved.former_peers if status_at(host, name)]
-            others = (one for one in model.machines.values() if one is not moved)
-            if listed and any(moved.created_at <= one.created_at <= moved.joined_at for one in others):
-                self._excuse("1 no strangers", "the first contact of a moved machine may have been a new one")
+            if listed and moved.has_met_new_node_first:
+                self._excuse("1 no strangers", "the first contact of a moved machine was a new one")
             else:
                 self._expect("1 no strangers", not listed, f"{observer.name} lists {listed} of another cluster")
         for machine in model.departed():
