@@ -59,9 +59,13 @@ def test_a_new_member_has_the_address_tags_cause_and_time_of_a_failure_and_an_ev
         ("kill a b c; wait 9; start a b; wait 15; new d; wait 1", Cause.MISSED_DEPARTURE),
         ("cut c; wait 40; restart a; wait 15; split b; new d; wait 1; heal; wait 120", Cause.NO_RESPONSE),
         ("new d; stop c; wait 9; split d; start c; wait 9; kill c; wait 20; heal; wait 90", Cause.PORT_REFUSED),
+        (
+            "new d; stop c; wait 9; split d; start c; wait 9; kill a b c; wait 9; start a b; wait 20; heal; wait 90",
+            Cause.UNKNOWN,
+        ),
     ],
 )
-def test_a_member_that_has_missed_a_failure_gives_its_cause_if_and_only_if_a_peer_knows_it(history, cause):
+def test_a_member_that_learns_of_a_failure_from_its_peers_gives_only_a_cause_that_they_know(history, cause):
     assert play(f"new a b c; wait 5; {history}").hosts["d"].core.member("c").cause is cause
 
 
@@ -72,7 +76,7 @@ def test_frequent_stalls_do_not_keep_a_member_leaving_that_has_not_left():
     host = world.hosts["a"]
     world.run_in_core(host, partial(host.core.serf.roster.apply_leave_intent, "c", host.core.member("c").ltime + 1))
     assert status_at(host, "c") == "leaving"
-    for step in ["wait 10", "pause a 1.6"] * 2:
+    for step in ["pause a 2.5", "wait 3.5"] * 20:
         fleet.apply(step)
     assert status_at(host, "c") == "alive"
 

@@ -75,6 +75,7 @@ class ProbeHistory:
         # The times at which the last two stalls ended, oldest first, in monotonic seconds.
         self.stall_ends: deque[float] = deque((-inf, -inf), maxlen=2)
         self.last_stall_s = 0.0
+        self.stalled_s = 0.0  # The sum of all stalls.
         self.late_timers = 0  # Each late timer raises this number, and each other one lowers it.
         self.outages: dict[str, deque[float]] = {}  # The start times by name. This node's outages are its isolations.
         self.last_ping_received = -inf  # The time at which any member last pinged this node.
@@ -87,6 +88,7 @@ class ProbeHistory:
         if late_s > STALL_S:
             self.stall_ends.append(now)
             self.last_stall_s = late_s
+            self.stalled_s += late_s
 
     @property
     def is_behind(self) -> bool:
