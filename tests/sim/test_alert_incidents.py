@@ -331,6 +331,12 @@ def test_an_outage_does_not_last_until_a_dismissal_after_which_the_service_has_r
     assert "web is available" in late["text"] and re.findall(r"outage of web lasted (\w+)", late["text"]) == durations
 
 
+def test_nor_does_a_later_all_clear_say_so():
+    dismissal = "updates; new a b c; mail *; service c; wait 60; unlist c dismissal; wait 90; cut b; wait 20; service c"
+    late, *_, over = mails_of(f"{dismissal}; wait 20; mail; wait 150; start b; wait 60")
+    assert "db is available" in late["text"] and over["state"] == "over" and "outage of db" not in over["text"]
+
+
 def test_a_drained_member_is_not_said_to_have_failed_with_another_drained_one():
     first, *_ = mails_of(f"{START}drain a; drain b; wait 5; kill a; wait 60")
     assert first["summary"] == "Trouble: web is unavailable; b: web is drained; no instance is up"
