@@ -459,6 +459,10 @@ RACES = {
         "new a b c; wait 35; split b; pause a 70; disk c full; event c; wait 3; restart c; wait 45; new d; wait 24",
         624543897,
     ),
+    "the clock of a new machine is stepped after a restart of its daemon": (
+        "new a b c d; split a c; event c; wait 8; kill a; replace a e; wait 8; kill e; start e; clock e 7200",
+        427634428,
+    ),
     "a new node misses a leave message and stalls": (
         "seeds temporary; new a b c d e; wait 5; wait 0.01; move a; wait 5; stop_daemon c; wait 5; poweroff a; new c; "
         "wait 0.3; skip 1",

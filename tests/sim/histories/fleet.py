@@ -185,6 +185,7 @@ class Fleet:
             world.add(name, start=False, wall_offset_s=EPOCH + self._rng.uniform(-1, 1) * CLOCK_ERROR_MAX_S)
         world.readdress(name, ip)
         world.hosts[name].disk = b""
+        world.hosts[name].settings[BOOTED_AT] = world.now - BOOT_S
         if self._seeds != "all":
             seeds = self._rng.sample(seeds, min(len(seeds), self._rng.randint(1, 2)))
         self._boot(Machine(name, ip, world.now, seeds), {service: ("", {}) for service in SERVICES})
@@ -390,6 +391,8 @@ class Fleet:
         for machine in self._up(name):
             host, process = self._world.hosts[name], self._processes[name]
             host.settings[WALL_OFFSET] += machine.clock_lag_s or float(seconds)
+            if not machine.clock_lag_s and host.settings.get(BOOTED_AT, -inf) > machine.created_at:
+                machine.created_lag_s += max(0.0, float(seconds))  # Its clock was this far behind before the reboot.
             machine.clock_lag_s = 0.0
             machine.clock_error_s += abs(float(seconds))
             offset_s = host.settings[WALL_OFFSET] + host.lag_s
