@@ -307,6 +307,11 @@ def test_a_relapse_that_a_member_has_missed_does_not_end_before_it_began():
     assert "The trouble lasted at most " in over["text"] and "lasted 0s" not in over["text"]
 
 
+def test_a_member_that_wakes_up_sends_no_all_clear_from_before_its_stall():
+    history = "new a b c d e f; wait 5; reboot a b c d f; wait 35; start c; wait 20; skip 20; cut c; wait 60"
+    assert "over" not in [mail.document["state"] for mail in fleet_after(history).promises.mails]
+
+
 def test_a_lone_member_that_dismisses_its_instance_reports_no_outage_that_it_cannot_see():
     history = "new a b; wait 5; split a; wait 90; stop_daemon a; service b; unlist b dismissal; wait 90"
     assert not any("unavailable" in mail.document["summary"] for mail in fleet_after(history).promises.mails)

@@ -81,9 +81,11 @@ def recent(survey: Survey, message: Message) -> bool:
 
 
 def unsettled(survey: Survey, message: Message) -> bool:
-    """A trouble has only just returned after its end, or its member has another one that is not reported yet."""
+    """A trouble has only just returned, may have done so during a stall, or its member has another, unreported one."""
     if not message.is_good_news:
         return False
+    if survey.now < survey.woke_at + SETTLE_S:
+        return True
     sightings = survey.sightings.of(fact.topic for fact in message.ended)
     relapses = (seen.episodes for seen in sightings if seen.is_new)
     has_returned = any(one.ended is None or survey.now < one.ended + QUIET_S for one in relapses)
