@@ -51,6 +51,9 @@ class DaemonState:
         pending_seeds: The seeds that remain to be joined.
         counters: How often each counted thing has happened, such as "flaps" or "decrypt failed".
         handler_failures: The number of failed runs of each handler that has had any.
+        skipped_event: The name of the user event that a job has just skipped, because its run for the same payload did
+            not succeed.
+        skipped_by: The name of that job.
     """
 
     def __init__(self, stats: Mapping[str, Mapping[str, str] | None]) -> None:
@@ -92,6 +95,8 @@ class DaemonState:
         self.pending_seeds = set(section("pending_seeds"))
         self.counters = {key: number for key, number in numbers.items() if not key.endswith("_s")}
         self.handler_failures = _integers(section("handler_failures"))
+        self.skipped_event = section("jobs").get("skipped_event", "")
+        self.skipped_by = section("jobs").get("skipped_by", "")
 
     @property
     def live(self) -> int | None:

@@ -38,7 +38,7 @@ def conflict_errors(config: Config, rpc_needs_key: bool) -> Iterator[str]:
         yield f"the labels and meta of {names} take {size} bytes, but a machine may have only {LABELS_BYTES_MAX}"
     managed = config.managed_tags()
     if managed and config.serf_config().protocol < TAGS_SINCE:
-        yield f"{config.where('node', 'protocol')}: services and handlers with once need {TAGS_SINCE} or higher"
+        yield f"{config.where('node', 'protocol')}: services, jobs and handlers with once need {TAGS_SINCE} or higher"
     for name in managed:
         if name in config.core.get("serf.tags", ()):
             yield f"{config.where('node', 'tags')}: gossipd sets the tag {name} itself, so remove it here"

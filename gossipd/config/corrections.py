@@ -7,7 +7,7 @@ import tomllib
 from collections.abc import Iterator
 from contextlib import suppress
 
-from gossipd.config.daemon_settings import HANDLER, HANDLER_SETTINGS, SERVICE
+from gossipd.config.daemon_settings import HANDLER, HANDLER_SETTINGS, JOB, SERVICE
 from gossipd.config.handlers import REPEATED_TIMEOUT_S
 from gossipd.config.schema import SETTINGS, TABLES, secret_keys
 from gossipd.config.serf_json import SETTING_BY_SERF_KEY
@@ -19,6 +19,9 @@ MILLISECONDS_MIN = 100
 MILLISECONDS_FACTOR = 50
 """Neither is a number that is less than this many times the default."""
 _COMMAND = "args cmd command exec script shell"
+_SCHEDULE = "cron crontab calendar oncalendar at when"
+_CAPITAL_M = re.compile(r"(?:^|[^\d.\shH])\s*[\d.]+\s*M(?![A-Za-z])")
+"""Matches the unit M, which systemd reads as months, unless it follows hours as in 1H30M."""
 _FOREIGN_KEYS = {
     SERVICE: {
         "url uri path endpoint https httpget httppath": "did you mean http?",
@@ -49,6 +52,20 @@ _FOREIGN_KEYS = {
     HANDLER: {
         f"{_COMMAND} handler": "did you mean run?",
         "event events type": "did you mean on?",
+        f"schedule {_SCHEDULE} timezone": (
+            "for a script that runs at set times, write a [[job]] with name, schedule and run instead"
+        ),
+    },
+    JOB: {
+        f"{_COMMAND} execstart": "did you mean run?",
+        f"{_SCHEDULE} interval every": 'did you mean schedule? It is written as in crontab(5), such as "*/5 * * * *"',
+        "tz crontz zone": "did you mean timezone?",
+        "overdue": "a [[job]] is a trouble as soon as it misses a due time, so remove this key",
+        "on": "a [[job]] runs on its schedule and for the user event with its name, so remove this key",
+        "once": "a [[job]] always runs on one member, so remove this key; name says which jobs are the same",
+        "unique": "a [[job]] always runs once for each due time, so remove this key",
+        "signers queue after remind updates unsafenames": "only a [[handler]] can have this key",
+        "persistent": "a due time that has passed is always made up for with one run, so remove this key",
     },
 }
 """Keys that users bring from Consul, Kubernetes and Docker, where the most similar key would mislead.
@@ -82,6 +99,8 @@ def suggest_section(name: str) -> str:
 
 def cause_suffix(value_type: ValueType, value: object) -> str:
     """Return a suffix for the error about an invalid `value` that names the cause, or "". It never quotes the value."""
+    if isinstance(value_type, Seconds) and isinstance(value, str) and _CAPITAL_M.search(value):
+        return "; M can mean minutes or months, so write min or month"
     for corrected, advice in _corrections(value):
         with suppress(ValueError):
             value_type.read(corrected)

@@ -15,15 +15,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from glob import escape, glob
 
-from gossipd.config.daemon_settings import HANDLER, SERVICE
-from gossipd.config.schema import SETTINGS, Config
+from gossipd.config.schema import TABLES, Config
 from gossipd.config.serf_json import SerfFile
 from gossipd.config.source import ConfigSource, printable_name, read_json, read_text
 from gossipd.errors import ConfigError
 
 FILES_MAX = 256
 """This many unread files of a directory are examined."""
-_PLACES = ("*", "*.d/*", "services/*", "handlers/*.toml")
+_PLACES = ("*", "*.d/*", "services/*", "handlers/*.toml", "jobs/*.toml")
 _SETTINGS_NAME = re.compile(r"\.(toml|tml|conf|config|cfg|ini|json|hcl|ya?ml)(\.txt)?\s*$", re.IGNORECASE)
 _SET_ASIDE = re.compile(
     r"(~|#|,v)$|\.(dpkg-\w+|ucf-\w+|rpm\w+|pac(new|save|orig)|apk-new|cfsaved|cf-[\w-]+)$"
@@ -72,7 +71,7 @@ def _has_serf_settings(path: str) -> bool:
 def _has_toml_settings(path: str) -> bool:
     with suppress(ConfigError, ValueError, RecursionError):
         content = tomllib.loads(read_text(path))
-        return any(isinstance(content.get(name), dict | list) for name in (*SETTINGS, HANDLER, SERVICE))
+        return any(isinstance(content.get(name), dict | list) for name in TABLES)
     return False
 
 

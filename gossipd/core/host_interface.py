@@ -32,6 +32,10 @@ class HostInterface:
         """Call `listener` when the kind of a member's stop changes or its machine is lost, which causes no event."""
         self._serf.roster.stop_listeners.append(listener)
 
+    def is_active(self, name: str) -> bool:
+        """Return True if a member is alive or leaving."""
+        return self._serf.roster.is_active(name)
+
     def set_observer(self, observer: MemberObserver) -> None:
         self._serf.observer = observer
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Container, Iterable
 from time import localtime, strftime
 
 from gossipd.base.text import format_duration, printable, rfc3339
-from gossipd.client.records import Silence
+from gossipd.client.records import Job, Silence
 from gossipd.model.health.silences import scope_text
 
 
@@ -22,9 +23,18 @@ def silence_json(silence: Silence) -> dict[str, object]:
     }
 
 
-def describe_scope(silence: Silence) -> str:
-    """Return what is silenced as printable text, such as "service shop on web2"."""
-    return printable(scope_text(silence.member, silence.service))
+def describe_scope(silence: Silence, jobs: Iterable[Job], services: Container[str] | None = None) -> str:
+    """Return what is silenced as printable text, such as "service shop on web2" or "job backup on all members".
+
+    A silence covers both the service and the job with its name. `services` is None if their names are unknown.
+    """
+    if all(job.name != silence.service for job in jobs):
+        noun = "service"
+    elif services is None:
+        noun = "job or service"
+    else:
+        noun = "job and service" if silence.service in services else "job"
+    return printable(scope_text(silence.member, silence.service, noun))
 
 
 def describe_end(silence: Silence, now: float) -> str:

@@ -1,4 +1,4 @@
-"""Fuzzes the JSON records that peers send: ledgers of alerts, records and rows of jobs, and lists of commands."""
+"""Fuzzes the JSON records that peers send: ledgers of alerts, records, rows and requests of jobs, and command lists."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from gossipd.core.alerting.incidents import Fact, Incident, Reported
 from gossipd.core.alerting.ledger import Ledger
 from gossipd.core.alerting.ledger_format import encode_ledger
 from gossipd.core.alerting.topics import Topic
-from gossipd.core.job_record import JobRecord
-from gossipd.core.serf.job_table import JobState, JobTable, Result, Setup, Start, Wait, encode_row
+from gossipd.core.events import UserEvent
+from gossipd.core.jobs.record import JobRecord, job_digest
+from gossipd.core.jobs.requests import Request, unsuccessful
+from gossipd.core.jobs.table import Due, JobState, JobTable, Payloads, Result, Schedule, Setup, Start, Wait, encode_row
 from gossipd.core.wire.codec import pack
 from gossipd.errors import WireError
 from gossipd.model.commands.command_list import decode_list
@@ -21,13 +23,17 @@ VALUES = (
     *("", "\ud800", "\udfff\udc80", "\0\n", "é" * 999, "the job x", "the last run of the job ", "succeeded"),
     *(-1, 0, 2**53, 2**64, 10**400, 1.5, float("inf"), float("nan"), True, None, [], [[]], {}, {"\ud800": 1}),
 )
-_GROUP = Reported("job", ("a",), (), 5, "the last run of the job x timed out")
+_GROUP = Reported("job", ("a",), (), 5, "the last run of the job x timed out", job_state="failed")
 _FACTS = Fact(Topic("", "job", place="x"), _GROUP, "b"), Fact(Topic("a", "lost"), _GROUP._replace(cause="down"), "b")
 _STATE = JobState(Setup(1, "a", 1, 60), Start(2, 3, "a", 9), Result(3, 4, "a", "timed out"), wait=Wait(1, "", 7))
 SAMPLES = (
     encode_ledger([Incident("1", 5, 6, 1, 1, _FACTS), Incident("2", 5, 6, 0, 1, _FACTS, ("c",))]),
     b'{"started": {"00000000000000007": 2}, "last": [3, "a", "timed out"], "running": 4}',
+    b'{"started": {}, "last": [3, "a", ""], "running": 0, "event": [2, ["x", "6162", 7, 2]]}',
     encode_row("x", _STATE),
+    encode_row("x", JobState(_STATE.setup, Start(2, 3, "a", 9, 5), due=Due(1, 9, "a", 60, 5, 3, 1, 2))),
+    encode_row("x", JobState(_STATE.setup, schedule=Schedule(1, "a", "* * * * * UTC"), payloads=Payloads(2, "a", "b"))),
+    Request(UserEvent("x", b"ab", 7, False, attempt=2), True).encode(),
     b'[["0123456789abcdef", "ann", 5, "sleep 9"]]',
 )
 
@@ -58,6 +64,10 @@ class PeerRecords:
             ledger.merge(data)
         with suppress(WireError):
             record.merge(data)
+        events = [record.event]
+        with suppress(WireError):
+            events.append(Request.decode(data).event)
+        _verify([(job_digest(one), one.name, one.ltime) for one in events if one])
         record.forget_events_from(5)
         table.merge_rows([data], 0.0)
         table.merge("x", record.news_for(JobState(), "a"), 0.0)
@@ -66,6 +76,7 @@ class PeerRecords:
         _verify([facts, record.last, [*record.started], states, decode_list(b"running commands:" + data) or []])
         for moment in (*(one.at for state in states for one in state[1:4]), *(fact.group.since for fact in facts)):
             rfc3339(moment)
+        _verify([(unsuccessful(state), rfc3339(state.due.local_time(5.0))) for state in states])
         Ledger().merge(ledger.encode())
         JobRecord().merge(record.encode())
         table.rows(1.0)

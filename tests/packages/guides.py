@@ -26,12 +26,14 @@ READS = (
     "curl ",
 )
 """Read-only commands, which may be repeated until they print the expected output."""
+RUNS_JOB = "gossipctl jobs run"  # is not one of them
 REQUESTS = "for i in "  # a loop of requests, which runs during the commands that follow it
 OMITTED = "[...]"
 VARIES = {
     r"\b[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d": "MOMENT",
     r"\bfor (\d+[dhms])+": "for a while",
     r"\b(\d+[dhms])+ ago\b": "a while ago",
+    r"(?<=  )in (\d+[dhms])+(?=  )": "in a while",
     r"\[\d+\]": "[PID]",
     r"\d\d:\d\d:\d\d": "TIME",
     r"(?<=\d):[3-6]\d{4}\b": ":DYNAMIC_PORT",
@@ -84,7 +86,7 @@ def follow(
         machine = machines[name]
         for shown, made in secrets.items():
             command = command.replace(shown, made)
-        if command.startswith(READS):
+        if command.startswith(READS) and not command.startswith(RUNS_JOB):
             show(machine, command, output, WITHIN_S * max(one.slowness for one in machines.values()))
         else:
             time.sleep(TYPING_S)

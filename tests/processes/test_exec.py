@@ -145,3 +145,23 @@ def test_inherited_input_stops_only_a_command_that_would_store_it(lab, example, 
         return subprocess.call(["bash", "-c", line], cwd=lab.directory, timeout=WAIT_S)
 
     assert (deploy("cat >hosts"), deploy("echo ran >>hosts"), hosts.read_text()) == (2, 0, "web1\nran\n")
+
+
+def test_a_job_is_listed_and_holds_up_the_batch_of_its_member(lab, ctl, example):
+    work = f"for i in $(seq 1200); do [ -e {lab.directory}/go ] && break; sleep 0.05; done"
+    job = f'[[handler]]\non = ["user:backup"]\nonce = "backup"\nunique = true\nrun = "{work}"'
+    start_members(lab, f"{example}\n{job}")
+    assert ctl("event", "backup", "today")[0] == 0
+    wait_until(lambda: json.loads(ctl("running", "--tag=role=web", "--json")[1])["jobs"], "the job has started")
+    rows = [line.split()[:2] for line in ctl("running", "--tag=role=web")[1].splitlines()]
+    assert rows == [["JOB", "MEMBER"], ["backup", "web1"], ["idle:", "web2"]]
+    words = ["exec", "--node=web2,web1", "--keep-order", "--batch=1", "--json"]
+    status, out, _ = ctl(*words, "--wait=1s", "--", "true")
+    document = json.loads(out)
+    assert (status, document["not_asked"], document["not_back"][0]["jobs"]) == (4, ["web1"], ["backup"])
+    words = ["exec", f"--rpc-socket={lab.agents['lb'].socket}", "--node=web1", "--batch=1", "--wait=1m"]
+    process = lab.spawn("roll", [*GOSSIPCTL, *words, "--", f"test -e {lab.directory}/go"])
+    output = (lab.directory / "roll.log").read_text
+    wait_until(lambda: "web1: its job backup has been running" in output(), output)
+    (lab.directory / "go").touch()
+    assert process.wait(WAIT_S) == 0, output()

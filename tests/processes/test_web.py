@@ -28,7 +28,7 @@ from tests.support.web_page import Page, serving
 from tests.support.web_readings import NOW, change, instance_change, member, trouble
 from tests.support.web_scene import RESTART_COMMAND, Scene
 from tests.unit.ctl.daemon import running_fake_daemon
-from tests.unit.daemon.rpc.fakes import NEW_JOB, a_job
+from tests.unit.daemon.rpc.fakes import NEW_JOB, WEEKDAYS, a_job
 
 pytestmark = pytest.mark.slow
 
@@ -195,6 +195,24 @@ def test_each_job_shows_its_state_and_its_last_runs(blank, tmp_path):
     color = "return getComputedStyle(document.querySelector(arguments[0])).color"
     assert blank.texts("#jobs .trouble") == ["▲", "failed"]
     assert blank.run(color, "#jobs b.trouble") != blank.run(color, "#jobs b")
+    assert_legible(blank)
+
+
+def test_a_job_shows_its_next_run_and_that_it_runs_despite_a_trouble(blank, tmp_path):
+    scene = three_members()
+    scene.jobs = [
+        Job(NEW_JOB | WEEKDAYS | {"Name": name, "State": state, "RunningOn": member, "NextRun": NOW + ahead_s})
+        for name, state, member, ahead_s in [
+            ("a", "overdue", "beta", 600),
+            ("b", "running", "beta", -5),
+            ("c", "missed", "", -600),
+        ]
+    ]
+    show(blank, scene, tmp_path)
+    blank.resize(400, 700)
+    ahead, due, missed = blank.texts("#jobs li")
+    assert re.fullmatch(r"▲a: overdue, running · next run \d.+ · schedule 30 4 \* \* 1-5 Europe/Berlin · 2 .*", ahead)
+    assert due.startswith("○b: running · next run is due · ") and missed.startswith("▲c: missed · due since ")
     assert_legible(blank)
 
 

@@ -16,7 +16,7 @@ from gossipd.core.events import MemberEvent, QueryEvent, TroubleEvent, UserEvent
 from gossipd.ctl.cli.arguments import parse as parse_gossipctl
 from gossipd.ctl.cli.spec import COMMANDS
 from gossipd.ctl.text.output import Exit
-from gossipd.daemon.handlers.launch.environment import SIGNER_VARIABLE, event_variables
+from gossipd.daemon.handlers.launch.environment import JOB_VARIABLE, SIGNER_VARIABLE, event_variables
 from gossipd.daemon.services.checks import check_command
 from gossipd.serfcli import main as serf
 from gossipd.serfcli.agent.flags import FLAGS as AGENT_FLAGS
@@ -130,11 +130,11 @@ def test_no_other_package_reads_the_environment():
         for source in PACKAGE.rglob("*.py")
         if re.search(r"environ\b|getenv", source.read_text()) and "import os" in source.read_text()
     }
-    assert readers <= {"ctl", "client", "base", "daemon", "serfcli"}
+    assert readers <= {"ctl", "client", "base", "config", "daemon", "serfcli"}
 
 
 def test_the_handlers_page_lists_exactly_the_variables_that_handlers_get():
-    found = {SIGNER_VARIABLE.decode()}
+    found = {SIGNER_VARIABLE.decode(), JOB_VARIABLE.decode()}
     failed = MemberEvent("member-failed", [a_member("b", 1, reason="no response")])
     alert = TroubleEvent("over", "", "", b"")
     for event in (failed, alert, UserEvent("deploy", None, 1, True), QueryEvent(1, "load", None, 1, "a", 1.0)):

@@ -4,8 +4,8 @@ from functools import partial
 
 import pytest
 
+from gossipd.core.jobs.table import JobState, Setup
 from gossipd.core.serf import snapshot_format
-from gossipd.core.serf.job_table import JobState, Setup
 from gossipd.core.serf.leave_confirmation import CONFIRMATION_MAX_S
 from gossipd.core.serf.members.departure_records import LISTED_MAX, SAMPLE_MAX
 from gossipd.core.serf.members.stale_departures import ABSENCE_S

@@ -13,7 +13,7 @@ from random import Random
 import pytest
 import trio
 
-from gossipd.core.job_troubles import LOST_S
+from gossipd.core.jobs.states import LOST_S
 from gossipd.model.health.episodes import MEMORY_S, QUIET_PAUSES
 from gossipd.model.health.jobs import TROUBLED
 from gossipd.model.members.stops import StopKind

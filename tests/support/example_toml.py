@@ -8,7 +8,15 @@ from __future__ import annotations
 import inspect
 import textwrap
 
-from gossipd.config.daemon_settings import HANDLER, HANDLER_SETTINGS, SECTIONS, SERVICE, SERVICE_SETTINGS
+from gossipd.config.daemon_settings import (
+    HANDLER,
+    HANDLER_SETTINGS,
+    JOB,
+    JOB_SETTINGS,
+    SECTIONS,
+    SERVICE,
+    SERVICE_SETTINGS,
+)
 from gossipd.config.schema import NEEDS_RESTART, SETTINGS
 from gossipd.config.value_types import Setting
 
@@ -26,6 +34,11 @@ HEADER = """\
 
 ABOUT_HANDLERS = "A script to run on events. A file may have any number of these tables. See gossipd-handlers(7)."
 HANDLER_EXAMPLES = {"on": '["member-join", "user:deploy"]', "run": '"/usr/local/bin/on-event"'}
+ABOUT_JOBS = (
+    "A script that one member of the cluster runs at set times. A file may have any number of these tables. See "
+    "gossipctl jobs."
+)
+JOB_EXAMPLES = {"name": '"backup"', "schedule": '"30 4 * * mon-fri"', "run": '"/usr/local/bin/backup"'}
 ABOUT_SERVICES = (
     "A service of this machine, which gossipd checks and announces to the cluster. A file may have any number of these "
     "tables. See gossipctl services."
@@ -38,8 +51,9 @@ def example() -> str:
     # Python removes the indentation of docstrings by itself only from 3.13 on.
     sections = (_section(name, inspect.cleandoc(section.__doc__ or "")) for name, section in SECTIONS.items())
     handler = _table_example(HANDLER, ABOUT_HANDLERS, HANDLER_SETTINGS, HANDLER_EXAMPLES)
+    job = _table_example(JOB, ABOUT_JOBS, JOB_SETTINGS, JOB_EXAMPLES)
     service = _table_example(SERVICE, ABOUT_SERVICES, SERVICE_SETTINGS, SERVICE_EXAMPLES)
-    return HEADER + "".join(sections) + handler + service
+    return HEADER + "".join(sections) + handler + job + service
 
 
 def _section(name: str, description: str) -> str:

@@ -15,11 +15,11 @@ import trio
 from gossipd.core.commands import ForgetMany, Leave, SendEvent
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.snapshot_format import SnapshotParser
-from gossipd.daemon.handlers.dispatch import record_file
 from gossipd.daemon.handlers.dispatch.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
 from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.rpc.jobs import job_records
+from gossipd.daemon.state import record_file
 from gossipd.model.members.stops import StopKind
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import call_without_thread
@@ -32,6 +32,10 @@ MAIL = table("mail", ("trouble", ""), once="mail", after_s=5.0)
 
 def job(name="backup", overdue_s=0.0):
     return table(name, ("user", name), once=name, unique=True, timeout_s=600.0, overdue_s=overdue_s)
+
+
+def scheduled(schedule="*/5 * * * * UTC", name="backup"):
+    return replace(job(name), schedule=schedule, timeout_s=12 * 3600.0)
 
 
 def _tags(handlers):
@@ -129,13 +133,35 @@ class JobCluster:
     async def dismiss(self, number, name="backup"):
         return await self.live[number].dispatcher.jobs.reset(name)
 
+    def step_clocks(self, seconds, *numbers):
+        """Step the wall clocks of these members, by default of all, whether or not they are running."""
+        for number in numbers or self.handlers:
+            self.skews[number] = self.skews.get(number, 0) + seconds
+            if number in self.live:
+                self.live[number]._offset_s += seconds
+
+    def stop_schedulers(self, number):
+        """Let a member that stays alive start no more runs by a schedule."""
+        for scheduler in self.live[number].dispatcher.jobs._schedulers.values():
+            scheduler.stop()
+
+    async def send(self, number, payload, name="backup"):
+        """Do what the RPC command `event` does. Return the job that has skipped the payload, or ""."""
+        requests = self.live[number].dispatcher.jobs.requests
+        await self.live[number].engine.run_command(SendEvent(name, payload, coalesce=False))
+        await requests.repeat(requests.note_sent(name, payload))
+        return skipped.job if (skipped := requests.skipped()) else ""
+
+    async def run_job(self, number, name="backup"):
+        return await self.live[number].dispatcher.jobs.requests.run(name)
+
     async def night(self, status=0, name="backup", run_s=1.0, wait_s=40.0):
         """Send the event from every member, as their timers do, and return its payload."""
         payload = b"%d" % (len(self.statuses) + 1)
         self.statuses[payload] = status
         self.scripts[name] = Script(run_s, status)
-        for process in self.live.values():
-            await process.engine.run_command(SendEvent(name, payload, coalesce=False))
+        for number in self.live:
+            await self.send(number, payload, name)
         await trio.sleep(wait_s)
         return payload
 

@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from gossipd.config.daemon_settings import HANDLER, HANDLER_SETTINGS, SECTIONS, SERVICE, SERVICE_SETTINGS
+from gossipd.config.daemon_settings import (
+    HANDLER,
+    HANDLER_SETTINGS,
+    JOB,
+    JOB_SETTINGS,
+    SECTIONS,
+    SERVICE,
+    SERVICE_SETTINGS,
+)
 from gossipd.config.schema import NEEDS_RESTART, SETTINGS
 from gossipd.config.value_types import Setting
 from gossipd.core.swim.config import PROFILES
@@ -12,7 +20,7 @@ from gossipd.ctl.cli.command_texts import GROUPS, TEXTS
 from gossipd.ctl.cli.help import DURATIONS, ENVIRONMENT, EXIT_CODES, REPETITIONS, TIMES
 from gossipd.ctl.cli.spec import COMMANDS, GLOBAL_OPTIONS
 from gossipd.ctl.cli.spec_types import Command, Option
-from tests.support.example_toml import ABOUT_HANDLERS, ABOUT_SERVICES
+from tests.support.example_toml import ABOUT_HANDLERS, ABOUT_JOBS, ABOUT_SERVICES
 from tests.support.markdown_to_mdoc import escaped, filled
 
 SETTINGS_HEAD = r""".Dd November 23, 2026
@@ -32,7 +40,7 @@ For a directory, it reads the
 .Pa *.toml
 files in it in order of name, and skips hidden files.
 Later values override earlier ones, and command-line flags override files.
-Tags and handlers from all sources are combined.
+Tags, handlers, jobs and services from all sources are combined.
 The packaged service reads
 .Pa /etc/gossipd .
 .Pp
@@ -100,6 +108,11 @@ seeds = ["192.0.2.11", "192.0.2.12"]
 on = ["member-join", "member-leave", "member-failed"]
 run = "/usr/local/bin/update-balancer"
 timeout = "10s"
+
+[[job]]
+name = "backup"
+schedule = "30 4 * * mon-fri"
+run = "/usr/local/bin/backup"
 .Ed
 .Sh SEE ALSO
 .Xr gossipctl 1 ,
@@ -160,6 +173,7 @@ def settings_page() -> str:
             SETTINGS_HEAD,
             *(_section(name, kind.__doc__ or "", SETTINGS[name]) for name, kind in SECTIONS.items()),
             _section(f"[{HANDLER}]", ABOUT_HANDLERS, HANDLER_SETTINGS),
+            _section(f"[{JOB}]", ABOUT_JOBS, JOB_SETTINGS),
             _section(f"[{SERVICE}]", ABOUT_SERVICES, SERVICE_SETTINGS),
             PROTOCOL_HEAD,
             *(_section(name, description, SETTINGS[name]) for name, description in ABOUT_PROTOCOL.items()),

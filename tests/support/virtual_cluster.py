@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from gossipd.client.blocking import ClientError, ConnectionLost, Member, Query, RollingRun, Unreachable
+from gossipd.client.records import Job
 from gossipd.model.members.shutdowns import NO_SHUTDOWN, Shutdown
 
 EPOCH = 1_700_000_000.0
@@ -54,6 +55,7 @@ class Cluster:
         self.script: Callable[[str], None] = lambda name: None  # called with the name of each member that runs it
         self.announcements: list[float] = []
         self.other_runs: list[dict[str, Any]] = []
+        self.jobs: dict[str, dict[str, Any]] = {}  # the daemon's records, by name
         self.runs_serf = False
         self.daemon_starts = 1
         self.daemon_is_up = True
@@ -93,6 +95,19 @@ class Cluster:
         machine = self.machines[name]
         self.after(after_s, lambda: setattr(machine, "is_running", status in ("alive", "suspect")))
         self.after(after_s + lag_s, lambda: setattr(machine, "listed_status", status))
+
+    def set_job(self, name: str, after_s: float = 0.0, **fields: Any) -> None:
+        """Add a job, or change these fields of its record."""
+        new = {"Name": name, "State": "not run", "Members": 1, "Overdue": 0, "Started": 0, "StartedOn": ""}
+        new |= {"Succeeded": 0, "SucceededOn": "", "Failed": 0, "FailedOn": "", "Failure": ""}
+        self.after(after_s, lambda: self.jobs.setdefault(name, new).update(fields))
+        self.sleep(0)
+
+    def run_job(self, name: str, member: str, for_s: float, after_s: float = 0.0, **fields: Any) -> None:
+        """Run a job on a member. The `fields` of its record change at the start."""
+        start = {"State": "running", "Started": EPOCH + self.now + after_s, "StartedOn": member, "RunningOn": member}
+        self.set_job(name, after_s, **(start | fields))
+        self.set_job(name, after_s + for_s, State="succeeded", RunningOn="")
 
     def restart_daemon(self, after_s: float, down_s: float) -> None:
         def stop() -> None:
@@ -148,6 +163,10 @@ class ClusterClient:
         self._require_gossipd()
         self._cluster.announcements.append(self._cluster.now)
         return [RollingRun(run) for run in self._cluster.other_runs]
+
+    def jobs(self) -> list[Job]:
+        self._require_gossipd()
+        return [Job(record) for record in self._cluster.jobs.values()]
 
     def members(self, status: str = "", unlisted: bool = False, missing: bool = False) -> list[Member]:
         self.greet()
@@ -211,7 +230,7 @@ def virtual_cluster(monkeypatch: Any) -> Cluster:
     for module in ("reconnection", "rolling", "readiness"):
         monkeypatch.setattr(f"gossipd.client.operations.{module}.monotonic", lambda: cluster.now)
         monkeypatch.setattr(f"gossipd.client.operations.{module}.sleep", cluster.sleep)
-    for module in ("signing", "pending_shutdowns"):
+    for module in ("signing", "pending_shutdowns", "pending_jobs"):
         monkeypatch.setattr(f"gossipd.client.operations.{module}.time", lambda: EPOCH + cluster.now)
     return cluster
 

@@ -21,7 +21,7 @@ from gossipd.client.operations.reconnection import reconnect
 from gossipd.client.serf_errors import are_tags_full, is_broadcast_timeout
 from gossipd.client.services import list_instances, services_in
 from gossipd.errors import GossipdError
-from gossipd.model.services.tags import ServiceState
+from gossipd.model.services.tags import DRAIN_ALL, ONCE_PREFIX, YES, ServiceState
 
 POLL_INTERVAL_S = 0.2  # how often `undrain` asks whether the services are up
 RESTART_WAIT_S = 10.0  # how long to wait for a daemon that restarts during the operation
@@ -97,7 +97,8 @@ def drain(connect: Callable[[], Client], names: Collection[str], wait_s: float, 
     """
     with connect() as client:
         daemon = DaemonState(client.stats())
-        changes = tags_to_set(daemon.tags, names)
+        is_for_jobs = not names and not services_in(daemon.tags) and _has_jobs(client, daemon)
+        changes = {DRAIN_ALL: YES} if is_for_jobs else tags_to_set(daemon.tags, names)
         observer.on_changing_tags()
         is_sent = _change_tags(client, changes, [])
         fallbacks = _fallbacks(names or services_in(daemon.tags), daemon.name, client.members())
@@ -106,7 +107,8 @@ def drain(connect: Callable[[], Client], names: Collection[str], wait_s: float, 
     observer.on_verifying()
     client, daemon = _connect_again(connect)
     with client:
-        verify_drained(daemon.tags, names)
+        if not (is_for_jobs and daemon.tags.get(DRAIN_ALL) == YES):
+            verify_drained(daemon.tags, names)
         return _read_result(client, daemon, names, is_sent, obsolete=[])
 
 
@@ -138,6 +140,10 @@ def undrain(
         result = _read_result(client, daemon, names, is_sent, obsolete)
     not_up = [one.id for one in result.instances if one.name in awaited and one.state != ServiceState.UP]
     return replace(result, not_up=not_up)
+
+
+def _has_jobs(client: Client, daemon: DaemonState) -> bool:
+    return daemon.is_gossipd and any(ONCE_PREFIX + job.name in daemon.tags for job in client.jobs())
 
 
 def _change_tags(client: Client, changes: dict[str, str], deleted: list[str]) -> bool:

@@ -21,7 +21,8 @@ from gossipd.model.members.shutdowns import Shutdown, ShutdownState
 class PendingShutdowns:
     """Remembers what the members have reported before their batches.
 
-    `last_own_name` is the name of the daemon's own node if that is in the last batch.
+    `last_own_name` is the name of the daemon's own node if that is in the last batch. `ahead` has the members whose
+    latest report was of a shutdown, even of one that holds nothing up.
     """
 
     def __init__(self, observer: Observer) -> None:
@@ -30,6 +31,7 @@ class PendingShutdowns:
         self._unknown: set[str] = set()
         self._has_reported_own = False
         self.last_own_name: str | None = None
+        self.ahead: set[str] = set()
 
     def unready(self, reports: Mapping[str, Shutdown | None], to_come: Set[str]) -> list[Unready]:
         """Return the members whose reports hold up the run. The batches of those `to_come` have not begun."""
@@ -39,7 +41,9 @@ class PendingShutdowns:
         unready = []
         for name, report in sorted(reports.items()):
             if report is None or report.state is ShutdownState.NONE:
+                self.ahead.discard(name)
                 continue
+            self.ahead.add(name)
             if name in to_come:
                 self._earlier[name] = report
             if report == self._earlier.get(name) and report.due > time() + REBOOT_S:

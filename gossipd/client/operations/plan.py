@@ -28,6 +28,7 @@ class Plan(NamedTuple):
     is_forced: bool = False  # whether the wait ignores all services that were not up before
     keeps_order: bool = False  # whether the members come in the order in which they were named
     accepted_outages: frozenset[str] = frozenset()  # the services for which alone the run is forced
+    ignored_jobs: frozenset[str] = frozenset()  # the jobs for which no batch waits
 
     @property
     def is_paced(self) -> bool:

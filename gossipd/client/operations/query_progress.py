@@ -20,8 +20,17 @@ class Obstacle(Enum):
     LAST_INSTANCE = auto()  # it is in the next batch, outside of which one of its services is not up anywhere
     NO_ACK = auto()  # it is listed as ready, but does not acknowledge a ping
     SHUTDOWN = auto()  # its machine is about to reboot or power off
+    JOB = auto()  # it is in the next batch, and runs a job or is about to
     NO_DAEMON = auto()  # the local daemon cannot be asked
     UNVERIFIED = auto()  # the run ended before the member had settled
+
+
+class AwaitedJob(NamedTuple):
+    """A job that the script of a rolling run might kill."""
+
+    name: str
+    time: float  # in Unix seconds, when it has started if it `is_running`, and otherwise when it is due
+    is_running: bool
 
 
 class Unready(NamedTuple):
@@ -35,6 +44,7 @@ class Unready(NamedTuple):
     error: str = ""  # with NO_DAEMON
     needed: tuple[str, ...] = ()  # with LAST_INSTANCE, those services
     shutdown: Shutdown = NO_SHUTDOWN  # with SHUTDOWN
+    jobs: tuple[AwaitedJob, ...] = ()  # with JOB
 
 
 class Hold(NamedTuple):

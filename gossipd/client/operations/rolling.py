@@ -134,6 +134,17 @@ class _RollingRun:
             readiness.wait_for_all(next_batch=[])
 
     def _get_ready(self, batch: list[str]) -> bool:
+        """Wait until the batch may be sent, and begin it. Return False if that is not in time."""
+        while self._sign_and_wait(batch):
+            if self._readiness is None:
+                return True
+            # A prompt or a restart of the daemon may have followed the wait, and a job can start at any moment.
+            if not self._readiness.held_by_jobs(batch):
+                self._readiness.begin_batch(batch)
+                return True
+        return False
+
+    def _sign_and_wait(self, batch: list[str]) -> bool:
         """Get a fresh signature, and wait until all members are ready. Return False if they are not in time."""
         # A prompt can last long enough for a member to fail, and a wait long enough for the signature to expire.
         for _ in range(2):
@@ -143,8 +154,6 @@ class _RollingRun:
             if not (self._signer and self._signer.is_due()):
                 break
         self._renew_signature()
-        if self._readiness:
-            self._readiness.begin_batch(batch)
         client = self._connection.client()
         if client is not self._synced_client:
             self._adopt_restarted_daemon(client, batch)

@@ -190,6 +190,7 @@ def _described(survey: Survey, group: TroubleGroup[Trouble], topics: list[Topic]
     advice = [_advice_line(one, own) for one in group.advice]
     lines += [group.describe_outages(), *advice]
     reported = Reported(group.cause, (*group.members,), (*services,), int(survey.wall_time_of(group.since)), reason)
+    reported = reported._replace(job_state=group.troubles[0].job_state)
     has_ended = all(topic.aspect != OUTAGE for topic in topics) and all(map(survey.serving, services))
     if group.cause == OUTAGE and has_ended:  # An instance between two failures has the words of the last one.
         reported = reported.without_outage()

@@ -32,6 +32,7 @@ class Reported(NamedTuple):
     since: int
     reason: str
     unnamed: int = 0  # The number of further members.
+    job_state: str = ""  # That of the trouble.
 
     @property
     def services_down(self) -> tuple[str, ...]:

@@ -26,7 +26,7 @@ TIMEOUT_S = 3.0
 REQUESTS_PER_S = 5.0
 REQUESTS_AT_ONCE = 50
 BYTES_PER_REQUEST = 16_000
-"""Beyond this rate, a node only replies that it is busy. An exchange of long ledgers counts as several requests."""
+"""Beyond this rate for one handler, a node only replies that it is busy. Long ledgers count as several requests."""
 
 
 class SharedLedger(NamedTuple):
@@ -35,6 +35,13 @@ class SharedLedger(NamedTuple):
     handler: str = ""  # It identifies the handler on all members, and is "" from a member that cannot run it.
     ledger: bytes = b"[]"
     is_busy: bool = False  # The member is running the handler, or is about to.
+    row: bytes = b""  # That of a `unique` handler in the job table.
+
+
+class _Budget:
+    def __init__(self) -> None:
+        self.requests = TokenBucket(REQUESTS_PER_S, REQUESTS_AT_ONCE)
+        self.cost = 1  # That of the last request, which the next one pays.
 
 
 class LedgerExchange:
@@ -42,8 +49,7 @@ class LedgerExchange:
 
     def __init__(self, memberlist: Memberlist) -> None:
         self._memberlist = memberlist
-        self._requests = TokenBucket(REQUESTS_PER_S, REQUESTS_AT_ONCE)
-        self._cost = 1  # That of the last request, which the next one pays.
+        self._budgets: dict[str, _Budget] = {}
         self.responders: dict[str, Callable[[SharedLedger], SharedLedger]] = {}
 
     def start(
@@ -73,17 +79,21 @@ class LedgerExchange:
         handler = take_str(unpack_map(ping.check), b"Handler")
         if handler not in self.responders:
             return b""
-        if self._memberlist.members.get(ping.source_node) is None or not self._requests.take(now, self._cost):
+        if handler not in self._budgets:
+            self._budgets = {key: self._budgets.get(key) or _Budget() for key in self.responders}
+        budget = self._budgets[handler]
+        if self._memberlist.members.get(ping.source_node) is None or not budget.requests.take(now, budget.cost):
             return _encode(SharedLedger(handler, is_busy=True))
-        self._cost = 1 + 2 * BYTES_MAX // BYTES_PER_REQUEST  # This remains if the request is invalid.
+        budget.cost = 1 + 2 * BYTES_MAX // BYTES_PER_REQUEST  # This remains if the request is invalid.
         request = _decode(ping.check)
         reply = self.responders[handler](request)
-        self._cost = 1 + (len(request.ledger) + len(reply.ledger)) // BYTES_PER_REQUEST
+        budget.cost = 1 + (len(request.ledger) + len(reply.ledger)) // BYTES_PER_REQUEST
         return _encode(reply)
 
 
 def _encode(shared: SharedLedger) -> bytes:
-    return pack({b"Busy": shared.is_busy, b"Handler": shared.handler, b"Ledger": zlib.compress(shared.ledger)})
+    fields = {b"Busy": shared.is_busy, b"Handler": shared.handler, b"Ledger": zlib.compress(shared.ledger)}
+    return pack(fields | {b"Row": shared.row} if shared.row else fields)
 
 
 def _decode(check: bytes) -> SharedLedger:
@@ -95,4 +105,4 @@ def _decode(check: bytes) -> SharedLedger:
         ledger = zlib.decompressobj().decompress(take_bytes(fields, b"Ledger"), BYTES_MAX)
     except zlib.error:
         raise WireError(BAD_FIELD, "Ledger") from None
-    return SharedLedger(take_str(fields, b"Handler"), ledger, take_flag(fields, b"Busy"))
+    return SharedLedger(take_str(fields, b"Handler"), ledger, take_flag(fields, b"Busy"), take_bytes(fields, b"Row"))

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from gossipd.base.text import to_bytes, to_text
 from gossipd.core.commands import StartQuery
 from gossipd.core.effects import Effect
-from gossipd.core.serf.job_table import JobState, JobTable, encode_row
+from gossipd.core.jobs.table import JobState, JobTable, encode_row
 from gossipd.core.serf.messages import PING, QueryMessage
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.timers import TokenBucket
@@ -23,8 +23,10 @@ from gossipd.model.health.history import ALERT, JOB
 JOB_STATE = "job-state"  # This kind is a row of the job table, and no entry.
 TEXT_BYTES_MAX = 600  # A longer text is cut, so that it fits a query.
 ENTRIES_PER_S = 0.5
-ENTRIES_AT_ONCE = 50
-"""A node neither sends nor accepts entries beyond this rate. Its own log still has all of its own."""
+ENTRIES_AT_ONCE = 100
+"""A node neither sends nor accepts entries of one kind beyond this rate. Its own log still has all of its own."""
+ROWS_PER_S = 5.0
+ROWS_AT_ONCE = 100  # Changes of the job table beyond this rate wait, and those of one job are then sent together.
 
 
 class LogEntry(NamedTuple):
@@ -41,22 +43,30 @@ class SharedLog:
         self._local_name = local_name
         self._queries = queries
         self._jobs = jobs
-        self._rows_sent = TokenBucket(ENTRIES_PER_S, ENTRIES_AT_ONCE)
-        self._sent = TokenBucket(ENTRIES_PER_S, ENTRIES_AT_ONCE)
-        self._received = TokenBucket(ENTRIES_PER_S, ENTRIES_AT_ONCE)
+        self.unsent_rows: dict[str, JobState] = {}
+        self._rows_sent = TokenBucket(ROWS_PER_S, ROWS_AT_ONCE)
+        self._sent = {kind: TokenBucket(ENTRIES_PER_S, ENTRIES_AT_ONCE) for kind in (ALERT, JOB)}
+        self._received = {kind: TokenBucket(ENTRIES_PER_S, ENTRIES_AT_ONCE) for kind in (ALERT, JOB)}
 
     def write_locally(self, kind: str, text: str) -> None:
         self._deliver(LogEntry(self._local_name, kind, text))
 
     def write(self, kind: str, text: str, now: float, out: list[Effect]) -> None:
         self.write_locally(kind, text)
-        if self._sent.take(now):
+        if self._sent[kind].take(now):
             self._send(kind, to_bytes(text)[:TEXT_BYTES_MAX], now, out)
 
     def change_job(self, name: str, news: JobState, now: float, out: list[Effect]) -> None:
         """Merge a change into the job table, and broadcast it if it is one."""
-        if self._jobs.merge(name, news, now) and self._rows_sent.take(now):
-            self._send(JOB_STATE, encode_row(name, news), now, out)
+        if self._jobs.merge(name, news, now):
+            self.unsent_rows[name] = JobState._make(map(max, news, self.unsent_rows.get(name, news)))
+            self.send_rows(now, out)
+
+    def send_rows(self, now: float, out: list[Effect]) -> None:
+        """Broadcast as many of the `unsent_rows` as the rate allows."""
+        while self.unsent_rows and self._rows_sent.take(now):
+            name = next(iter(self.unsent_rows))
+            self._send(JOB_STATE, encode_row(name, self.unsent_rows.pop(name)), now, out)
 
     def _send(self, kind: str, text: bytes, now: float, out: list[Effect]) -> None:
         with suppress(CommandError):  # The settings may allow no query of this size.
@@ -67,7 +77,7 @@ class SharedLog:
         entry = LogEntry(query.source_node, to_text(kind), text[:TEXT_BYTES_MAX].decode(errors="ignore"))
         if entry.kind == JOB_STATE:
             self._jobs.merge_rows([text], now)
-        elif entry.member != self._local_name and entry.kind in (ALERT, JOB) and self._received.take(now):
+        elif entry.member != self._local_name and entry.kind in (ALERT, JOB) and self._received[entry.kind].take(now):
             self._deliver(entry)
 
     def _deliver(self, entry: LogEntry) -> None:

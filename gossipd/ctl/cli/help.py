@@ -34,6 +34,7 @@ ENVIRONMENT = (
     ("GOSSIPCTL_KEY", "SSH key with which exec, copy, running, cancel and query --sign sign, unless --key is given"),
     ("GOSSIPCTL_RPC", "address of the daemon: HOST:PORT, or the path of a unix socket if it contains a /"),
     ("GOSSIPCTL_RPC_AUTH", "authentication key of the daemon; unlike --rpc-auth, it is hidden from other users"),
+    ("GOSSIPD_JOB", "name of the job whose script runs gossipctl; --wait does not wait for that job"),
     ("MAINPID", "process ID of the daemon for gossipctl reload; set by systemctl reload"),
     ("NO_COLOR", "if set, disables colors"),
     ("SERF_EVENT", "set for handlers; if it is members, render says when failed members stay in the file"),

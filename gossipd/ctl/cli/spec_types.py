@@ -22,10 +22,12 @@ TEXT = "text"
 FOLD = "fold"
 JSON_FORMATS = (JSON, JSONL)
 
-# Completion hints: complete the word with names of members, of services, of this node's services, or of files.
+# Completion hints: complete the word with names of members, of services, of this node's services, of jobs,
+# or of files.
 MEMBERS = "members"
 SERVICES = "services"
 OWN_SERVICES = "own services"
+JOBS = "jobs"
 FILES = "files"
 
 

@@ -76,8 +76,8 @@ def _drain(arguments: Arguments, names: list[str]) -> int:
     """Drain the named services or the whole machine, wait for clients to follow, and return the exit status."""
     wait_s = arguments.seconds("wait", DRAIN_WAIT_S, minimum=0.0)
     result = _run_operation(arguments, names, wait_s)
-    drained = ", ".join(dict.fromkeys(instance.name for instance in result.instances))
-    waited = f"; clients have had {wait_s:g} s to follow" if wait_s and not result.doubt else ""
+    drained = ", ".join(dict.fromkeys(instance.name for instance in result.instances)) or "its jobs"
+    waited = f"; clients have had {wait_s:g} s to follow" if wait_s and result.instances and not result.doubt else ""
     _show(result, [f"drained on {result.node}: {drained}{waited}"], arguments)
     for one in result.shared:
         warn(f"warning: {one.name} at {one.address} still gets traffic, because {one.member} announces it too")

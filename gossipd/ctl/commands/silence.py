@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Collection
+from contextlib import suppress
 from time import time
 
 from gossipd.base.text import format_duration, pluralize, printable, to_bytes
-from gossipd.client.blocking import Client, SilenceChange
+from gossipd.client.blocking import Client, ClientError, Job, SilenceChange
 from gossipd.client.operations.query_sender import invoking_user
 from gossipd.client.services import services_in
 from gossipd.ctl.cli.arguments import Arguments, UsageError
@@ -49,13 +51,14 @@ def run(arguments: Arguments) -> int:
 def _list(arguments: Arguments) -> int:
     with connect(arguments) as client:
         silences = client.silences()
+        has_job = not {one.service for one in silences}.isdisjoint(job.name for job in client.jobs())
     now = time()
     rows = [
         [one.id, one.member or "*", one.service or "*", format_duration(one.until - now), one.author, one.reason]
         for one in silences
     ]
     text = table(
-        ["ID", "MEMBER", "SERVICE", "ENDS IN", "AUTHOR", "REASON"],
+        ["ID", "MEMBER", "SERVICE OR JOB" if has_job else "SERVICE", "ENDS IN", "AUTHOR", "REASON"],
         [[printable(cell) for cell in row] for row in rows],
         roles=[KEEP, NAMES, KEEP, KEEP, MINOR, TEXT],
         arguments=arguments,
@@ -80,13 +83,16 @@ def _add(arguments: Arguments) -> int:
         raise UsageError(f"option --reason: the text is longer than {REASON_BYTES_MAX} bytes")
     with connect(arguments) as client:
         client.silences()  # Serf's agent is reported before any mistake in the names.
-        _validate_names(client, member, service, arguments)
+        services_of, jobs = _services_by_member(client), client.jobs()
+        services = services_of.get(member, set()) if member else set[str]().union(*services_of.values())
+        _validate_names(arguments, services_of, services | {job.name for job in jobs})
         with Progress(lambda: WAITING):
             change = client.add_silence(
                 length_s, reason, member=member, service=service, everything=everything, author=invoking_user()
             )
     silence = change.silence
-    text = f"added silence {printable(silence.id)} for {describe_scope(silence)} until {describe_end(silence, time())}"
+    scope = describe_scope(silence, jobs, services)
+    text = f"added silence {printable(silence.id)} for {scope} until {describe_end(silence, time())}"
     code = _report(arguments, change, text, "may still send these alerts")
     if change.unsupported:
         warn(f"Serf's agents ignore silences: {names_in_sentence(change.unsupported)}")
@@ -97,7 +103,10 @@ def _add(arguments: Arguments) -> int:
 def _end(arguments: Arguments, id: str) -> int:
     with connect(arguments) as client, Progress(lambda: WAITING):
         change = client.end_silence(id)
-    text = f"ended silence {printable(id)} for {describe_scope(change.silence)}"
+        jobs: list[Job] = []
+        with suppress(ClientError):  # The silence has ended, and only the wording depends on this.
+            jobs = client.jobs()
+    text = f"ended silence {printable(id)} for {describe_scope(change.silence, jobs)}"
     return _report(arguments, change, text, "may still hold back these alerts")
 
 
@@ -123,19 +132,23 @@ def _report(arguments: Arguments, change: SilenceChange, text: str, risk: str) -
     return Exit.OK
 
 
-def _validate_names(client: Client, member: str, service: str, arguments: Arguments) -> None:
-    """Raise CommandFailed for a range, and without --force if the member, the service or their pair does not exist."""
+def _services_by_member(client: Client) -> dict[str, set[str]]:
+    """Return the names of the services of each member, including the missing members."""
     services_of: dict[str, set[str]] = {name: set() for name in client.failure_ages()}
-    services_of |= {one.name: set(services_in(one.tags)) for one in client.members(unlisted=True)}
-    services = services_of.get(member, set()) if member else set[str]().union(*services_of.values())
-    if member and member not in services_of:
-        reject_range(member, services_of, arguments)
+    return services_of | {one.name: set(services_in(one.tags)) for one in client.members(unlisted=True)}
+
+
+def _validate_names(arguments: Arguments, members: Collection[str], subjects: set[str]) -> None:
+    """Raise CommandFailed for a range, and without --force for a name that is not in `members` or `subjects`."""
+    member, service = arguments.text("node"), arguments.service()
+    if member and member not in members:
+        reject_range(member, members, arguments)
         if "*" in member:
             raise CommandFailed(Exit.NO_MATCH, f"silence needs one name, but {member!r} has a wildcard")
-        error = f"no member is named {member!r}{suggest_members([member], services_of) or '.'}"
-    elif service and service not in services:
+        error = f"no member is named {member!r}{suggest_members([member], members) or '.'}"
+    elif service and service not in subjects:
         who = f"{member} has no" if member else "no member has a"
-        error = f"{who} service named {service!r}{suggest_service([service], sorted(services)) or '.'}"
+        error = f"{who} service or job named {service!r}{suggest_service([service], sorted(subjects)) or '.'}"
     else:
         return
     if not arguments.flag("force"):

@@ -54,6 +54,7 @@ class Fault:
     reason: str
     advice: Advice
     services: tuple[str, ...] = ()
+    job: str = ""
     is_shared: bool = True  # If False, other members do not learn of the fault, whatever its cause.
     may_be_load: bool = False  # The fault is a timeout, which proves nothing while the daemon is short of CPU.
 
@@ -135,7 +136,9 @@ class Faults:
 
 def _trouble(fault: Fault, since: float) -> Trouble:
     public = fault.reason if traits_of(fault.cause).has_private_advice else ""
-    return Trouble(fault.cause, (), since, fault.reason, fault.advice, services=fault.services, public_reason=public)
+    return Trouble(
+        fault.cause, (), since, fault.reason, fault.advice, services=fault.services, job=fault.job, public_reason=public
+    )
 
 
 def quiet_time_s(moments: Sequence[float]) -> float:

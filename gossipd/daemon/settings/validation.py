@@ -16,7 +16,7 @@ from gossipd.errors import CommandError, ConfigError
 from gossipd.model.health.troubles import first_few
 from gossipd.model.services.tags import announced_instances
 
-NAMED_MAX = 20  # A message names so many of the instances that do not fit.
+NAMED_MAX = 20  # A message names so many of the instances or jobs that do not fit.
 
 
 def validate(config: Config) -> None:
@@ -26,12 +26,39 @@ def validate(config: Config) -> None:
         require_room(serf.tags, config.managed_tags(), serf.protocol)
     except CommandError as error:
         where = config.node.tags_file or config.where("node", "tags")
-        raise ConfigError(f"{services_without_room(config, serf.tags) or where}: {error.full}") from None
+        raise ConfigError(f"{without_room(config, serf.tags) or where}: {error.full}") from None
     if config.encryption.keyring_file:
         read_keyring(config.encryption.keyring_file)
 
 
-def services_without_room(config: Config, tags: Mapping[str, str]) -> str:
+def without_room(config: Config, tags: Mapping[str, str]) -> str:
+    """Return a clause that names the services or jobs that do not fit beside `tags`, or "" if none is at fault."""
+    jobs = sum(handler.unique for handler in config.handlers)
+    if clause := _services_without_room(config, tags):
+        return f"beside {jobs} {'job' if jobs == 1 else 'jobs'}, {clause}" if jobs else clause
+    return _jobs_without_room(config, tags)
+
+
+def _jobs_without_room(config: Config, tags: Mapping[str, str]) -> str:
+    """Return a clause that names the last jobs, which do not fit beside `tags` and the other handlers, or ""."""
+    jobs = [handler for handler in config.handlers if handler.unique]
+    others = [handler for handler in config.handlers if not handler.unique]
+
+    def lacks_room(count: int) -> bool:
+        first = replace(config, handlers=(*others, *jobs[:count]))
+        return not has_room(tags, first.managed_tags(), config.serf_config().protocol)
+
+    fitting = bisect_left(range(min(len(jobs), META_MAX) + 1), True, key=lacks_room) - 1
+    if not 0 <= fitting < len(jobs):
+        return ""
+    rest = first_few([job.once for job in jobs[fitting:]], NAMED_MAX)
+    return (
+        f"this node's tags have room for {fitting} of {len(jobs)} jobs, and none for {rest} "
+        "(shorten the names of jobs, or move some to other members)"
+    )
+
+
+def _services_without_room(config: Config, tags: Mapping[str, str]) -> str:
     """Return a clause that names the last instances, which do not fit beside `tags`, or "" if they are not at fault."""
 
     def lacks_room(count: int) -> bool:

@@ -37,8 +37,8 @@ class Silence:
         return not self.is_ended and now < self.until
 
 
-def scope_text(member: str, service: str) -> str:
-    """Return what a silence is for, such as "service shop on web2"."""
+def scope_text(member: str, service: str, noun: str = "service") -> str:
+    """Return what a silence is for, such as "service shop on web2". `noun` says what `service` names."""
     if not service:
         return f"member {member}" if member else "everything"
-    return f"service {service} on {member or 'all members'}"
+    return f"{noun} {service} on {member or 'all members'}"

@@ -186,6 +186,7 @@ class Trouble:
     services: tuple[str, ...] = ()  # The affected services. Only a summary of many troubles has more than one.
     place: str = ""  # The place of the affected instance, if it is in a list.
     job: str = ""  # The job to which the trouble belongs. Its member is then only where that last ran.
+    job_state: str = ""  # The `JobStatus` of that job, if the job table has it.
     is_planned: bool = False  # The trouble is an outage that only drains and leaves have caused.
     unchecked: bool = False  # It is an outage in which the service may well work, but nothing checks it any more.
     # This is set if the reason or the advice may have a secret. Only this machine's administrators then see them,

@@ -37,6 +37,8 @@ NOTHING_REPORTED = {
     "pending_seeds": set(),
     "counters": {},
     "handler_failures": {},
+    "skipped_event": "",
+    "skipped_by": "",
 }
 
 
@@ -62,6 +64,8 @@ def test_what_is_missing_or_unreadable_counts_as_not_reported(stats):
         ("event_handlers", "query:load", "uptime", "handlers", ["query:load"]),
         ("seeds", "db1", "member", "seeds", {"db1": "member"}),
         ("handler_failures", "deploy", "2", "handler_failures", {"deploy": 2}),
+        ("jobs", "skipped_event", "nightly", "skipped_event", "nightly"),
+        ("jobs", "skipped_by", "backup", "skipped_by", "backup"),
         ("gossipd", "advertise", "192.0.2.1:7946", "address", "192.0.2.1:7946"),
         ("gossipd", "advertise_reason", "address of eth0", "address_reason", "address of eth0"),
         ("gossipd", "waiting_for", "an address", "waiting_for", "an address"),

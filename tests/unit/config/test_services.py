@@ -108,7 +108,7 @@ def test_a_name_is_unique_across_files(read):
         (WEB + 'unit = "docker.socket"', "systemd service"),
         (WEB + 'unit = "app@.service"', "systemd service"),
         (WEB + f'unit = "{"a" * (UNIT_BYTES_MAX + 1)}"', "systemd service"),
-        ("[node]\nprotocol = 2\n" + WEB, "node.protocol: services and handlers with once need 3"),
+        ("[node]\nprotocol = 2\n" + WEB, "node.protocol: services, jobs and handlers with once need 3"),
         ('[node]\ntags = {"service:web" = "80"}\n' + WEB, "gossipd sets the tag service:web itself"),
         (f'[node]\ntags = {{x = "{"x" * 495}"}}\n' + WEB, "none for web: .* room for services"),
         ("".join(WEB.replace("web", f"web{number:02}") for number in range(43)), "42 of 43 .* none for web42:"),

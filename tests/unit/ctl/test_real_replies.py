@@ -21,6 +21,7 @@ from gossipd.config.handlers import parse_handler_spec
 from gossipd.config.loader import load
 from gossipd.config.schema import Config
 from gossipd.core.mdns.service import ServiceRecords
+from gossipd.daemon.handlers.jobs.requests import Skipped
 from gossipd.daemon.handlers.launch.process import not_run
 from gossipd.daemon.rpc.alerts import AlertCommands
 from gossipd.daemon.state.next_key import NextKey
@@ -157,6 +158,7 @@ def test_the_client_finds_each_condition_in_the_statistics(ctl, daemon):
     backend.settings.config = Config(handlers=HANDLERS)
     backend.readiness.not_ready_reason = backend.readiness.awaits_members = lambda: "a join"
     backend.seeds.report = backend.seeds.pending = lambda with_secrets: {"db": "joining"}
+    backend.job_requests.skipped = lambda: Skipped("nightly", "backup")
     daemon.backend.stats = backend.stats
     found = set()
     for backend.address.waiting_for in "", "eth0":

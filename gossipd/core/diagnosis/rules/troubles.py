@@ -19,6 +19,7 @@ from gossipd.core.swim.probe_history import STALL_WINDOW_S, ProbeHistory
 from gossipd.core.swim.table import Member
 from gossipd.model.health.advice import advise
 from gossipd.model.health.incidents import find_incidents
+from gossipd.model.health.jobs import job_in
 from gossipd.model.health.troubles import SPLIT_ADVICE, SPLIT_REASON, Reason, Trouble, TroubleCause, traits_of
 
 KEY_MISMATCH_AGE_MAX_S = 60.0
@@ -224,7 +225,8 @@ def _reported_troubles(reported: Sequence[Trouble], known: Sequence[Trouble]) ->
     for (cause, reason), group in groups.items():
         names = tuple(trouble.members[0] for trouble in group)
         since = min(trouble.since for trouble in group)
-        troubles.append(member_trouble(cause, names, since, Reason(reason), wording.about_shared_trouble(cause)))
+        combined = member_trouble(cause, names, since, Reason(reason), wording.about_shared_trouble(cause))
+        troubles.append(replace(combined, job=job_in(reason)) if cause is TroubleCause.JOB else combined)
     return troubles
 
 

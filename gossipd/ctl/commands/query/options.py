@@ -91,16 +91,27 @@ def _read_plan(arguments: Arguments, requires_handler: bool) -> Plan | None:
     if (is_forced or accepted) and wait_s is None:
         option = "--force" if is_forced else "--accept-outage"
         raise UsageError(f"option {option} needs --wait, because it only changes which services the run waits for")
+    ignored_jobs = frozenset(name.strip() for value in arguments.texts("ignore_job") for name in value.split(","))
+    if ignored_jobs and wait_s is None:
+        raise UsageError("option --ignore-job needs --wait, without which a run waits for no job")
     if keeps_order and not (batch and arguments.texts("node")):
         raise UsageError("option --keep-order needs --batch, and --node with the names in their order")
     if not batch:
         return None
     from gossipd.client.operations.plan import Plan, parse_batch
+    from gossipd.model.services.tags import is_service_name
 
+    if invalid := sorted(name for name in ignored_jobs if not is_service_name(name)):
+        raise UsageError(
+            f"option --ignore-job: {invalid[0]!r} is not the name of a job; for those, run:", "gossipctl jobs"
+        )
+    if own_job := os.environ.get("GOSSIPD_JOB"):  # It cannot end before the run that its script has started.
+        ignored_jobs |= {own_job}
     try:
-        return Plan(*parse_batch(batch), pause_s, wait_s, requires_handler, is_forced, keeps_order, accepted)
+        size = parse_batch(batch)
     except ValueError as error:
         raise UsageError(f"option --batch: {error}") from None
+    return Plan(*size, pause_s, wait_s, requires_handler, is_forced, keeps_order, accepted, ignored_jobs)
 
 
 def _read_pace(arguments: Arguments, key: str) -> float | None:

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from gossipd.base.text import display_width, format_duration, pluralize, printable
-from gossipd.client.blocking import Silence, Trouble
+from gossipd.client.blocking import Job, Silence, Trouble
 from gossipd.client.operations.health import HealthReport
 from gossipd.ctl.silences import describe_end, describe_scope
 from gossipd.ctl.text.names import names_in_lines
@@ -81,7 +81,7 @@ def status_text(report: HealthReport, now: float, room: Room) -> str:
     health = report.health
     paragraphs = [_group_paragraph(group, now, room) for group in group_troubles(health.troubles, report.members, now)]
     if health.silences:
-        paragraphs.append(_silences_paragraph(health.silences, now, room))
+        paragraphs.append(_silences_paragraph(health.silences, now, room, health.jobs))
     if health.left:
         paragraphs.append(_left_paragraph(health.left, now, room))
     return _fill(wrap(headline(report), room.columns), paragraphs, room, ADD_ALL)
@@ -143,13 +143,13 @@ def _group_paragraph(group: TroubleGroup[Trouble], now: float, room: Room) -> _P
     return _Paragraph(printable(group.cause), title, body, is_cut)
 
 
-def _silences_paragraph(silences: Sequence[Silence], now: float, room: Room) -> _Paragraph:
+def _silences_paragraph(silences: Sequence[Silence], now: float, room: Room, jobs: Sequence[Job] = ()) -> _Paragraph:
     """Return the lines about the silences, the broadest first. They are no trouble, so they have no title."""
     ordered = sorted(silences, key=lambda silence: bool(silence.member) + bool(silence.service))
     shown = ordered if room.rows is None else ordered[:SILENCES_MAX]
     lines = []
     for silence in shown:
-        text = f"alerts are silenced for {describe_scope(silence)} until {describe_end(silence, now)}"
+        text = f"alerts are silenced for {describe_scope(silence, jobs)} until {describe_end(silence, now)}"
         author = f", by {silence.author}" if silence.author else ""
         lines += wrap(text, room.columns, INDENT, first="")
         lines += wrap(printable(f"{silence.reason} (ID {silence.id}{author})"), room.columns, INDENT)

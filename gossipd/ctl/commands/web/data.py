@@ -6,6 +6,7 @@ The page only filters, formats and lays out this data. Both come from the same p
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Container
 from functools import cache, lru_cache, partial
 from math import inf
 from typing import Any
@@ -43,6 +44,7 @@ def page_data(history: History, since: str = "", *, live: bool = True) -> Json:
     """Return the data for the page. `since` is the value of --since, and a page that is not `live` is a snapshot."""
     cluster = history.cluster
     inventory = Inventory(cluster)
+    services = inventory.service_states()
     return {
         "live": live,
         "now": _ms(cluster.now),
@@ -53,13 +55,13 @@ def page_data(history: History, since: str = "", *, live: bool = True) -> Json:
         "suspects": cluster.suspects,
         "doubt": cluster.doubt and {"reason": cluster.doubt.reason, "since": _ms(cluster.doubt.since)},
         "groups": [_group_json(cluster, group_id) for group_id in cluster.groups],
-        "silences": [_silence_json(silence) for silence in cluster.health.silences],
+        "silences": [_silence_json(silence, cluster.health.jobs, services) for silence in cluster.health.silences],
         "jobs": [_job_json(job) for job in cluster.health.jobs],
         "main_failure": cluster.failures[0] if cluster.failures else None,
         "timeline": _timeline_json(history, since),
         "history": _history_json(history),
         "members": _members_json(history, inventory),
-        "services": [_service_json(name, counts) for name, counts in inventory.service_states().items()],
+        "services": [_service_json(name, counts) for name, counts in services.items()],
         "tags": _tags_json(cluster, inventory),
     }
 
@@ -104,10 +106,10 @@ def _group_json(cluster: Cluster, group_id: str) -> Json:
     }
 
 
-def _silence_json(silence: Silence) -> Json:
+def _silence_json(silence: Silence, jobs: list[Job], services: Container[str]) -> Json:
     return {
         "id": silence.id,
-        "scope": describe_scope(silence),
+        "scope": describe_scope(silence, jobs, services),
         "until": _ms(round(silence.until)),
         "reason": silence.reason,
         "author": silence.author,
@@ -124,7 +126,10 @@ def _job_json(job: Job) -> Json:
         "name": job.name,
         "state": job.state,
         "has_trouble": job.state in TROUBLED,
+        "is_running": bool(job.running_on),
         "members": job.members,
+        "schedule": f"{job.schedule} {job.timezone}".strip(),
+        "next_run": _ms(job.next_run) if job.next_run else None,
         "overdue_ms": 1000 * job.overdue,
         "runs": [{"kind": kind, "time": _ms(time), "member": member} for kind, time, member in runs if member],
     }

@@ -2,7 +2,7 @@
 
 A failure belongs to a handler and an event name, so that a good run for `ping` does not hide a failed `deploy`. It
 lasts until a later run for that name succeeds, it is dismissed, or the handler is removed. Each handler has one fault,
-which describes its latest failure. For handlers with `once`, only lost runs count here; see jobs.py.
+which describes its latest failure. For handlers with `once`, only lost runs count here; see handlers/jobs/.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.edits import digest_of
 from gossipd.daemon.handlers.dispatch.faults import HandlerFaults
 from gossipd.daemon.handlers.dispatch.handler_notes import Failure, Note
-from gossipd.daemon.handlers.dispatch.jobs import OUTPUT_ADVICE
+from gossipd.daemon.handlers.jobs.runs import OUTPUT_ADVICE
 from gossipd.model.health.advice import advise, command, shell_word
 
 NAMES_MAX = 32  # A handler's failures are kept apart for this many event names, which any member can choose.

@@ -9,12 +9,12 @@ from typing import Any, NamedTuple
 
 import trio
 
-from gossipd.core.serf.job_table import SECONDS_MAX
+from gossipd.core.jobs.table import SECONDS_MAX
 from gossipd.core.serf.lamport import LTIME_LIMIT
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.daemon.handlers.dispatch.edits import Identity
-from gossipd.daemon.handlers.dispatch.record_file import RecordFile
+from gossipd.daemon.state.record_file import RecordFile
 from gossipd.errors import WireError
 from gossipd.model.json_values import JSON_ERRORS, read_number, read_text
 

@@ -20,6 +20,8 @@ REASON_VARIABLE = b"GOSSIPD_REASON"
 STATE_VARIABLE = b"GOSSIPD_TROUBLE"
 TEXT_VARIABLE = b"GOSSIPD_TEXT"
 """These variables say whether an alert has begun or is over, and have its text."""
+JOB_VARIABLE = b"GOSSIPD_JOB"
+"""This variable names the `unique` job whose script it is."""
 SIGNER_VARIABLE = b"GOSSIPD_SIGNER"
 """This variable names the key that has signed a query. Only the verifier sets it, so it is never inherited."""
 ROLE_TAG = "role"
@@ -29,7 +31,7 @@ SAFE_NAME = re.compile(r"(?!-)[^\x00-\x1f\x7f;&|<>()$`\\/]+")
 """This matches names that a careless script cannot execute, or mistake for an option or the path of another file."""
 _NOT_INHERITED = re.compile(
     rb"INVOCATION_ID|NOTIFY_SOCKET|JOURNAL_STREAM|LOG_NAMESPACE|CREDENTIALS_DIRECTORY|MAINPID|MANAGERPID.*"
-    rb"|SYSTEMD_EXEC_PID|(LISTEN|WATCHDOG|MEMORY_PRESSURE)_.*|GOSSIPD_HANDLERS|GOSSIPD_JOBS|GOSSIPD_SIGNER"
+    rb"|SYSTEMD_EXEC_PID|(LISTEN|WATCHDOG|MEMORY_PRESSURE)_.*|GOSSIPD_HANDLERS|GOSSIPD_JOBS?|GOSSIPD_SIGNER"
 )
 """This matches the variables that systemd addresses to one process (systemd.exec(5)), and gossipd's own."""
 _VARIABLE_CHARACTERS = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_")

@@ -16,7 +16,7 @@ from tests.support.screens import assert_screen
 from tests.unit.client.operations.drained_node import SERVICES, Clock, add_peer, change
 from tests.unit.ctl.commands.progress_messages import record_progress
 from tests.unit.ctl.daemon import keep_tags, running_fake_daemon
-from tests.unit.daemon.rpc.fakes import a_member
+from tests.unit.daemon.rpc.fakes import a_job, a_member
 
 
 @pytest.fixture(autouse=True)
@@ -171,3 +171,13 @@ def test_a_drain_says_that_another_member_announces_the_same_instance(transcript
     change(backend, outside)
     backend.member_list[1] = a_member("beta", 12, tags=outside)
     assert "web at 10.0.0.9:80 still gets traffic, because beta announces it too" in transcript("drain web")
+
+
+@pytest.mark.parametrize(
+    ("tag", "line", "status"), [("once:backup", "drain", 0), ("once:mail", "drain", 3), ("once:backup", "drain web", 3)]
+)
+def test_a_node_without_services_can_be_drained_as_a_whole_if_it_has_a_job(ctl, backend, tag, line, status):
+    tags = keep_tags(backend, {tag: "yes"})
+    backend.jobs = [a_job()]
+    assert (ctl(*line.split())[0], "drain" in tags) == (status, not status)
+    assert (ctl("undrain")[0], "drain" in tags) == (status, False)

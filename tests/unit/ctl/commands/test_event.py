@@ -44,3 +44,23 @@ def test_screen_of_sent_and_rejected_events(transcript, daemon):
 
 def test_the_confirmation_escapes_the_name(ctl):
     assert "deploy\\x9b" in ctl("event", "deploy\x9b")[1]
+
+
+def report_skipped(daemon, event: str, job: str) -> None:
+    stats = daemon.backend.stats() | {"jobs": {"skipped_event": event, "skipped_by": job}}
+    daemon.backend.stats = lambda with_secrets: stats
+
+
+def test_screen_of_an_event_that_a_job_skips(transcript, daemon):
+    report_skipped(daemon, "nightly", "backup")
+    assert_screen("event/skipped", transcript("event nightly 2027-01-05", "event night 2027-01-05", columns=80))
+
+
+@pytest.mark.parametrize(("event", "job"), [("", ""), ("nightly", "backup")])
+def test_the_skipped_event_disturbs_neither_other_events_nor_info(ctl, daemon, terminal, event, job):
+    report_skipped(daemon, event, job)
+    assert ctl("event", "deploy", "v1")[::2] == (0, "")
+    assert f"jobs\n  {f'skipped_by     {job}'.rstrip()}\n" in ctl("info")[1]
+    assert json.loads(ctl("info", "--json")[1])["jobs"] == {"skipped_event": event, "skipped_by": job}
+    terminal(80, 24)
+    assert ctl("info")[::2] == (0, "")

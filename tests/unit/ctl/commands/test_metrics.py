@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.screens import assert_screen
 from tests.unit.client.troubles import outages, trouble_record
-from tests.unit.daemon.rpc.fakes import NEW_JOB, a_job, a_member
+from tests.unit.daemon.rpc.fakes import NEW_JOB, WEEKDAYS, a_job, a_member
 
 
 def test_screen_with_every_metric(ctl, daemon):
@@ -18,7 +18,7 @@ def test_screen_with_every_metric(ctl, daemon):
     daemon.backend.member_list.append(a_member("web2", 12, "failed", tags={"service:web": "80"}))
     overloaded = trouble_record("overload", ["alpha"])
     daemon.backend.troubles = [overloaded, trouble_record("crash", ["web2"]), overloaded, *outages(2)]
-    daemon.backend.jobs = [a_job(FailedOn='b"\udcff'), NEW_JOB]
+    daemon.backend.jobs = [a_job(FailedOn='b"\udcff', RunningOn="beta", **WEEKDAYS), NEW_JOB]
     code, out, err = ctl("metrics")
     assert (code, err) == (0, "")
     assert_screen("metrics/all", out)

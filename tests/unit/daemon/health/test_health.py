@@ -16,7 +16,7 @@ from gossipd.config.daemon_settings import DiscoverySection
 from gossipd.config.schema import Config
 from gossipd.core.failures import ExchangeFailure, FailureKind, JoinFailure
 from gossipd.core.guard import Guard
-from gossipd.core.serf.job_table import JobTable
+from gossipd.core.jobs.table import JobTable
 from gossipd.daemon.address.watcher import AddressWatcher
 from gossipd.daemon.health.faults import QUIET_MIN_S, Fault, Faults
 from gossipd.daemon.health.health import DISCOVERY_START_S, STARTING_MAX_S, Health

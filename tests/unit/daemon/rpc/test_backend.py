@@ -10,7 +10,7 @@ from types import SimpleNamespace as Fake
 from gossipd import __version__
 from gossipd.config.handlers import parse_handler_spec
 from gossipd.config.schema import Config
-from gossipd.core.serf.job_table import JobTable
+from gossipd.core.jobs.table import JobTable
 from gossipd.core.serf.members.departures import Departures
 from gossipd.daemon.rpc.backend import LEFT_RECENTLY_S, Backend
 from gossipd.model.health.troubles import Trouble, TroubleCause
@@ -38,6 +38,7 @@ def a_quiet_backend() -> Backend:
         "seeds": Fake(report=lambda with_secrets: {}, pending=lambda with_secrets: {}),
         "handler_failures": dict,
         "reset_failed": None,
+        "job_requests": Fake(skipped=lambda: None),
         "unsaved_tags_reason": str,
         "address": Fake(waiting_for="", origin="set by network.bind"),
         "readiness": FakeReadiness(str),

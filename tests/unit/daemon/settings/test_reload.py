@@ -381,3 +381,15 @@ async def test_a_managed_tag_needs_room_beside_the_tags_that_the_reload_leaves(t
         with pytest.raises(ClientError, match="remove a service, or a tag"):
             await daemon.reload(f'{ONCE}\nnode.tags = {{ c = "1" }}')
         assert daemon.running.engine.tags == {"b": large}
+
+
+@in_real_time
+async def test_a_reload_reports_jobs_apart_from_handlers_and_follows_the_zone(tmp_path, monkeypatch):
+    job = 'job = [{ name = "report", schedule = "@yearly", run = "true" }]'
+    monkeypatch.setenv("TZ", "UTC")
+    async with running(tmp_path) as daemon:
+        assert (await daemon.reload(f"{ONCE}\n{job}")).applied == ["handler", "job"]
+        assert (await daemon.reload(job)).applied == ["handler"]
+        assert (await daemon.reload(job.replace("@yearly", "0 0  1 1 *"))).applied == []
+        monkeypatch.setenv("TZ", "Asia/Tokyo")
+        assert (await daemon.reload(job)).applied == ["job"]

@@ -98,7 +98,12 @@ def _summary_record(summary: QuerySummary) -> dict[str, object]:
 def _not_back_record(member: Unready) -> dict[str, object]:
     from gossipd.ctl.commands.query.step_messages import describe_unready
 
-    return {"node": member.node, "services": [name for name, _ in member.not_up], "why": describe_unready(member)}
+    return {
+        "node": member.node,
+        "services": [name for name, _ in member.not_up],
+        "jobs": [job.name for job in member.jobs],
+        "why": describe_unready(member),
+    }
 
 
 def _array(arrivals: list[Arrival]) -> Iterator[str]:

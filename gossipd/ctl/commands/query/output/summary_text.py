@@ -60,6 +60,7 @@ def _other_rows(summary: QuerySummary, acks_requested: bool) -> tuple[tuple[str,
         ("no ack" if acks_requested else "no reply", summary.no_ack),
         ("not alive", summary.not_alive),
         ("not back", [member.node for member in summary.not_back if member.node not in not_asked]),
+        ("held by job", [member.node for member in summary.not_back if member.jobs]),
         ("not asked", summary.not_asked),
     )
 

@@ -199,7 +199,7 @@ def test_json_says_which_members_are_not_back_and_why(roll, cluster):
     break_service(cluster)
     document = json.loads(roll("--wait=10s", "--json")[1])
     why = "its service web is down (connection refused)"
-    assert document["not_back"] == [{"node": "web1", "services": ["web"], "why": why}]
+    assert document["not_back"] == [{"node": "web1", "services": ["web"], "jobs": [], "why": why}]
     assert schema_problems(document, "QUERY") == []
 
 

@@ -66,7 +66,7 @@ def test_a_shutdown_is_seen_even_if_it_is_queued_after_the_script_has_ended(roll
     cluster.script = lambda name: report(cluster, name, QUEUED, after_s)
     code, out, err = roll("--json")
     assert (code, cluster.batches()) == (4, [["web1"]])
-    assert json.loads(out)["not_back"] == [{"node": "web1", "services": [], "why": "it is shutting down"}]
+    assert json.loads(out)["not_back"] == [{"node": "web1", "services": [], "jobs": [], "why": "it is shutting down"}]
     assert "stopped: web1 is not back after 10m: it is shutting down. To resume: " in err
 
 

@@ -15,12 +15,13 @@ from gossipd.core.alerting.keepers import KEEPERS
 from gossipd.core.alerting.member_index import STARTUP_S
 from gossipd.core.commands import SetTags
 from gossipd.core.serf.config import SerfConfig
-from gossipd.daemon.handlers.dispatch import alert_text, alerter, record_file
+from gossipd.daemon.handlers.dispatch import alert_text, alerter
 from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
 from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.services.troubles import ServiceTroubles
+from gossipd.daemon.state import record_file
 from gossipd.daemon.state.crashes import CRASH_LOOP
 from gossipd.model.health.troubles import TroubleCause
 from tests.support.jsondocs import schema_problems

@@ -8,7 +8,6 @@ import pytest
 import trio
 
 from gossipd.daemon.handlers.dispatch import dispatcher as dispatcher_module
-from gossipd.daemon.handlers.dispatch import record_file
 from gossipd.daemon.handlers.dispatch.event_failures import LABEL_MAX, NAMES_MAX
 from gossipd.daemon.handlers.dispatch.faults import CUT_SHORT, FAILURE_KEPT_S, LONG_RUN_S, NO_RESULT
 from gossipd.daemon.handlers.dispatch.handler_notes import RETRY_S
@@ -18,6 +17,7 @@ from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.results import EVENT_PREFIX
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service.protocol import ServiceStopped
+from gossipd.daemon.state import record_file
 from gossipd.model.health import jobs
 from tests.support.memory import MemoryNetwork
 from tests.support.serf import SerfBench, replay

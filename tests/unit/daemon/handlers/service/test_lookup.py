@@ -49,7 +49,7 @@ def test_a_refusal_says_whether_the_handler_would_need_signers(tmp_path, signers
     with pytest.raises(HandlerError) as caught:
         lookup.find_handler([str(tmp_path)], replace(request(), signers=signers))
     assert str(caught.value) == (
-        f"no [[handler]] in {tmp_path} has {wanted} for this event; "
+        f"no [[handler]] or [[job]] in {tmp_path} has {wanted} for this event; "
         "if you changed the handler, run: systemctl reload gossipd"
     )
 

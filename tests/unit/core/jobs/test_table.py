@@ -6,12 +6,15 @@ from itertools import permutations
 
 import pytest
 
-from gossipd.core.serf.job_table import (
+from gossipd.core.jobs.table import (
     JOBS_MAX,
+    JUST_NOW,
     ORDER_MAX,
     ROW_BYTES_MAX,
+    SAME_TIME_S,
     SECONDS_MAX,
     Dismissal,
+    Due,
     JobState,
     JobTable,
     Result,
@@ -19,6 +22,7 @@ from gossipd.core.serf.job_table import (
     Start,
     encode_row,
     succeeded,
+    time_of,
 )
 
 ACTIVE = JobState(Setup(1, "a", 1, 100))
@@ -73,7 +77,7 @@ def test_a_full_table_makes_room_only_by_dropping_a_removed_job_for_an_active_on
 
 def test_values_are_limited_and_further_ones_ignored():
     table = JobTable()
-    table.merge_rows([b'["x",[1,"\\ud800",1,-5,"new"],[%d,%d],[],[],[],[],["new"]]' % (2**70, 2**70)], 0.0)
+    table.merge_rows([b'["x",[1,"\\ud800",1,-5,"new"],[%d,%d],[],[],[],[],[],[],[],["new"]]' % (2**70, 2**70)], 0.0)
     assert table.get("x", 0.0) == JobState(Setup(1, "\ufffd", 1, 0), Start(ORDER_MAX, SECONDS_MAX))
 
 
@@ -86,3 +90,26 @@ def test_an_invalid_row_is_skipped(row):
     table = JobTable()
     table.merge_rows([row, encode_row("y", ACTIVE)], 0.0)
     assert table.rows(0.0) == [encode_row("y", ACTIVE)]
+
+
+def test_a_run_grows_older_during_a_suspension_but_nothing_is_waited_for():
+    suspended = [5.0]
+    table = JobTable(lambda: suspended[0])
+    table.merge("x", ACTIVE._replace(start=Start(1, 1000, "a", 0, JUST_NOW), due=Due(1, 1060, lead_s=60)), 0.0)
+    suspended[0] += 3600
+    state = table.get("x", 10.0)
+    assert (time_of(state.start, 9000.0), state.wait.waited_s, state.due.late_s) == (9000 - 3610, 10, -50)
+
+
+@pytest.mark.parametrize(("step_s", "time"), [(SAME_TIME_S, 1000), (SAME_TIME_S + 1, 1006), (-100, 900)])
+def test_a_recorded_time_counts_while_it_agrees_with_its_age(step_s, time):
+    assert time_of(Result(1, 1000, age_s=JUST_NOW + 20), 1020 + step_s) == time
+
+
+def test_the_age_of_a_stored_run_is_unknown_until_a_peer_sends_it():
+    rows, table = [encode_row("x", JobState(success=Result(1, 1000, age_s=JUST_NOW + 20)))], JobTable()
+    table.merge_rows(rows, 0.0, off_s=0.0)
+    assert time_of(table.get("x", 0.0).success, 5000) == 1000
+    table.listeners.append(pytest.fail)  # A greater age is no change.
+    table.merge_rows(rows, 0.0)
+    assert time_of(table.get("x", 0.0).success, 5000) == 4980

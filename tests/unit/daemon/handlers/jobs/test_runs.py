@@ -11,15 +11,15 @@ import trio
 
 from gossipd.core.commands import SendEvent
 from gossipd.core.events import UserEvent
-from gossipd.core.job_record import EVENTS_MAX, JobRecord, job_digest
-from gossipd.core.job_troubles import with_job_troubles
+from gossipd.core.jobs.record import EVENTS_MAX, JobRecord, job_digest
+from gossipd.core.jobs.states import with_job_troubles
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.shared_log import ENTRIES_AT_ONCE, TEXT_BYTES_MAX
-from gossipd.daemon.handlers.dispatch import record_file
 from gossipd.daemon.handlers.dispatch.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
-from gossipd.daemon.handlers.dispatch.jobs import REVIEW_S
+from gossipd.daemon.handlers.jobs.runs import REVIEW_S
 from gossipd.daemon.member_list_readiness import ViewReadiness
+from gossipd.daemon.state import record_file
 from gossipd.errors import WireError
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import call_without_thread, in_virtual_time

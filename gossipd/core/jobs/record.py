@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from gossipd.core.events import UserEvent
-from gossipd.core.serf.event_history import event_id
-from gossipd.core.serf.job_table import (
+from gossipd.core.jobs.table import (
     ORDER_MAX,
     SECONDS_MAX,
     Dismissal,
@@ -19,6 +18,8 @@ from gossipd.core.serf.job_table import (
     Wait,
     succeeded,
 )
+from gossipd.core.serf.event_history import event_id
+from gossipd.core.serf.messages import EVENT_BYTES_MAX
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
@@ -27,7 +28,8 @@ from gossipd.model.json_values import JSON_ERRORS, read_number, read_text
 EVENTS_MAX = 512  # By default, a member that returns catches up on no more events than this.
 DIGEST_LENGTH_MAX = 40
 UNKNOWN_TIMEOUT_S = 86400  # This is assumed for a run that only the record has, which lacks the timeout.
-_HASH_LENGTH = 16  # A Lamport time may follow these characters of a digest.
+_HASH_LENGTH = 16  # A Lamport time or an attempt may follow these characters of a digest.
+_LTIME_MAX = 2**64 - 1
 
 
 class LastRun(NamedTuple):
@@ -37,15 +39,41 @@ class LastRun(NamedTuple):
 
 
 def job_digest(event: UserEvent) -> str:
-    """Return a text that is equal for events with one name and payload. One without a payload equals only itself."""
+    """Return a text that is equal for events with one name, payload and attempt.
+
+    One without a payload equals only itself.
+    """
     ltime, digest = event_id(replace(event, ltime=0) if event.payload else event)
-    return f"{digest.hex()}{ltime or ''}"
+    return digest.hex() + (f"+{event.attempt}" if event.attempt else str(ltime or ""))
+
+
+def payload_digest(event: UserEvent) -> str:
+    """Return the digest that all attempts for an event's payload share, or "" if it has none."""
+    return job_digest(event)[:_HASH_LENGTH] if event.payload else ""
+
+
+def event_values(event: UserEvent) -> list[object]:
+    return [event.name, (event.payload or b"").hex(), event.ltime, event.attempt]
+
+
+def read_event(values: Any) -> UserEvent:
+    """Return the event with these `event_values`. Raises one of JSON_ERRORS."""
+    name, payload, ltime, attempt, *_ = values
+    return UserEvent(
+        read_text(name, EVENT_BYTES_MAX),
+        bytes.fromhex(read_text(payload, 2 * EVENT_BYTES_MAX)) or None,
+        read_number(ltime, _LTIME_MAX),
+        coalesce=False,
+        attempt=read_number(attempt, ORDER_MAX),
+    )
 
 
 class JobRecord:
     def __init__(self) -> None:
         self.started: dict[str, int] = {}  # The times of the runs of a `unique` handler, by `job_digest`.
         self.last = LastRun()
+        self.event: UserEvent | None = None  # That of the run of a `unique` handler which started at `event_time`.
+        self.event_time = 0
         self.running_since = 0  # The start of a run on this member, until it has a result.
         self.unused_claim = ""  # The digest of a run that this member has claimed, and whose script has not started.
         self.is_of_older_version = False  # It was read from a file of version 0.3, which has no job table.
@@ -53,6 +81,11 @@ class JobRecord:
     def note_start(self, digest: str, wall_time: float, after: int = 0) -> None:
         self.running_since = self._next_time(wall_time, after)
         self._add({digest: self.running_since})
+
+    def note_event(self, event: UserEvent, start: int) -> None:
+        if start > self.event_time:
+            self.event = event
+            self.event_time = start
 
     def note_launch(self, wall_time: float) -> None:
         """Record the start of a run without `unique`."""
@@ -98,6 +131,8 @@ class JobRecord:
         fields = {"started": self.started, "last": self.last, "running": self.running_since, "table": True}
         if self.unused_claim:
             fields["unused"] = self.unused_claim
+        if self.event:
+            fields["event"] = [self.event_time, event_values(self.event)]
         return json.dumps(fields).encode()
 
     def merge(self, encoded: bytes, is_from_peer: bool = False) -> None:
@@ -108,11 +143,15 @@ class JobRecord:
             last = LastRun(read_number(time, ORDER_MAX), read_text(member, NAME_MAX), read_text(failure, NAME_MAX))
             running_since = read_number(fields["running"], ORDER_MAX)
             unused_claim = read_text(fields.get("unused", ""), DIGEST_LENGTH_MAX)
+            event_time, values = fields.get("event", (0, None))
+            event = values and (read_event(values), read_number(event_time, ORDER_MAX))
             started = fields["started"].items()
             self._add({read_text(key, DIGEST_LENGTH_MAX): read_number(at, ORDER_MAX) for key, at in started})
         except JSON_ERRORS:
             raise WireError(BAD_FIELD, "record of a job") from None
         self.last = max(self.last, last)
+        if event:
+            self.note_event(*event)
         if not is_from_peer:
             self.running_since = running_since
             self.unused_claim = unused_claim

@@ -10,12 +10,13 @@ import trio
 
 from gossipd.config.handlers import TIMEOUT_S
 from gossipd.core.commands import AddSilence
-from gossipd.core.job_record import UNKNOWN_TIMEOUT_S, JobRecord
-from gossipd.core.job_troubles import LOST_S
-from gossipd.core.serf import job_table
-from gossipd.core.serf.job_table import JobState, Result, Setup
+from gossipd.core.jobs import table as job_table
+from gossipd.core.jobs.members import OBSERVE_S
+from gossipd.core.jobs.record import UNKNOWN_TIMEOUT_S, JobRecord
+from gossipd.core.jobs.states import LOST_S
+from gossipd.core.jobs.table import JobState, Result, Setup
 from gossipd.core.serf.members.lost_machines import LOST_AFTER_S
-from gossipd.daemon.handlers.dispatch.job_keeper import REMOVAL_REVIEW_S, REVIEW_PAUSE_S, SAVES_PER_LIMIT
+from gossipd.daemon.handlers.jobs.keeper import REVIEW_PAUSE_S, SAVES_PER_LIMIT
 from gossipd.daemon.health.faults import Fault
 from gossipd.model.health.jobs import NO_RESULT
 from gossipd.model.health.troubles import TroubleCause
@@ -343,7 +344,7 @@ async def test_a_removal_waits_for_a_departed_member_with_the_job(tmp_path):
         await trio.sleep(30)
         assert cluster.states() == {"not run"}
         await cluster.forget(2)
-        await trio.sleep(REMOVAL_REVIEW_S + 2)
+        await trio.sleep(OBSERVE_S + 2)
         assert cluster.states() == {""}
 
 
@@ -352,12 +353,12 @@ async def test_a_removal_waits_for_a_departed_member_with_the_job(tmp_path):
 
 @in_virtual_time
 async def test_the_fault_that_version_0_4_shares_for_a_followed_job_is_ignored(tmp_path):
-    async with job_cluster(tmp_path, size=1) as cluster:
+    async with job_cluster(tmp_path, size=2) as cluster:
         await cluster.night(wait_s=2)
         reason = "the last run of the job backup timed out"
         cluster.live[1].engine.faults.report(cluster, Fault(TroubleCause.JOB, reason, ()))
         await trio.sleep(120)
-        assert not cluster.troubles(1)
+        assert cluster.troubles(1) == [reason] and not cluster.troubles(2)
 
 
 def older_record(started, last, running=0):

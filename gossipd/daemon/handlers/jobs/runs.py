@@ -7,16 +7,14 @@ of alerts, for two purposes:
 * A failed run is a fault of its member until a later run has ended on any member, or until it is reset. So is a run
   for a user event whose result is lost.
 
-The runs of a `unique` handler also go into the job table (job_keeper.py), from which every member derives the trouble.
+The runs of a `unique` handler also go into the job table (keeper.py), from which every member derives the trouble.
 Such a run is a fault only if the table has no room for its job.
 """
 
 from __future__ import annotations
 
 import os
-import zlib
-from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from math import ceil, inf
@@ -27,23 +25,23 @@ import trio
 from gossipd.base.text import format_duration
 from gossipd.config.handlers import Handler
 from gossipd.core.alerting.keepers import KEEPERS
-from gossipd.core.events import MEMBERS, TROUBLE, UserEvent
-from gossipd.core.job_record import JobRecord, job_digest, settled_run
-from gossipd.core.job_troubles import OUTPUT_COMMAND, last_failure
-from gossipd.core.serf.job_table import SECONDS_MAX, JobState, Result, Start, succeeded
+from gossipd.core.events import UserEvent
+from gossipd.core.jobs.plan import is_outdated
+from gossipd.core.jobs.record import JobRecord, job_digest, payload_digest, settled_run
+from gossipd.core.jobs.requests import payloads_after
+from gossipd.core.jobs.states import OUTPUT_COMMAND, last_failure, unknown_run
+from gossipd.core.jobs.table import JUST_NOW, SECONDS_MAX, JobState, Result, Start, encode_row, succeeded
 from gossipd.core.serf.ledger_exchange import TIMEOUT_S, SharedLedger
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.dispatch.faults import NOT_CARRIED_OUT
-from gossipd.daemon.handlers.dispatch.job_keeper import JobKeeper
-from gossipd.daemon.handlers.dispatch.record_file import RecordFile
+from gossipd.daemon.handlers.jobs.keeper import JobKeeper
+from gossipd.daemon.handlers.jobs.requests import hand_over
 from gossipd.daemon.handlers.launch.process import ProcessResult
-from gossipd.daemon.handlers.launch.results import JOB_PREFIX
 from gossipd.daemon.health.faults import Fault
-from gossipd.daemon.tasks import Tasks
+from gossipd.daemon.state.record_file import RecordFile
 from gossipd.errors import WireError
 from gossipd.model.health import history
 from gossipd.model.health.advice import advise, command
-from gossipd.model.health.jobs import LAST_RUN, NO_RESULT
+from gossipd.model.health.jobs import LAST_RUN, NO_RESULT, NOT_CARRIED_OUT
 from gossipd.model.health.troubles import TroubleCause
 
 ASKS_MAX = 8  # A member asks so often while another one is asking too, and then runs the job.
@@ -66,8 +64,6 @@ class Job:
         self._keeper = keeper
         self._rng = Random(f"{engine.node.name} {engine.clock()}")
         self._first_ltime = engine.node.host.event_clock.time  # No earlier event can arrive with this time.
-        if handler.unique:
-            keeper.own_starts.setdefault(handler.once, None)
         self.queued: set[str] = set()  # The digests of the events whose runs wait or run here.
         self.running: set[bytes] = set()  # The tokens of the started runs for which a result is due.
         self._engine = engine
@@ -78,7 +74,7 @@ class Job:
         self._is_asking = False
         self._is_stopped = False
         self._awaits_earlier_run = False  # The previous daemon has left a run without a result.
-        self._loaded = trio.Event()
+        self.loaded = trio.Event()
         self._changed = trio.Event()
 
     @property
@@ -101,14 +97,14 @@ class Job:
         self._awaits_earlier_run = bool(self._record.running_since)
         if self.handler.unique:
             await self._keeper.loaded.wait()
-            self._keeper.own_starts[self.handler.once] = self._record.running_since
             self._keeper.put(self.handler.once, self._record.news_for(self._state(), self._engine.node.name))
-            self._keeper.wake()
-        self._loaded.set()
+        self.loaded.set()
         if not self._is_stopped:
             self._engine.node.ledger_exchange.responders[self._key] = self._respond
         while not self._is_stopped:
             self._changed = trio.Event()
+            if news := unknown_run(self._engine.node, self._state(), self._record.running_since, self._wall_time()):
+                self._keeper.put(self.handler.once, news)
             self._update_fault()
             await self._file.save()
             with trio.move_on_after(REVIEW_S if self.failure else inf) as pause:
@@ -129,12 +125,19 @@ class Job:
         return self._keeper.state(self.handler.once) if self.handler.unique else JobState()
 
     def is_repeat(self, event: UserEvent) -> bool:
-        return job_digest(event) in self.queued or job_digest(event) in self._record.started
+        return job_digest(event) in self.queued or self.has_started(event)
+
+    def has_started(self, event: UserEvent) -> bool:
+        return job_digest(event) in self._record.started
+
+    def last_event(self) -> UserEvent | None:
+        """Return the event of the job's last run, or None if this member does not have it."""
+        return self._record.event if self._record.event_time >= self._state().start.order else None
 
     async def claim(self, event: UserEvent) -> bool:
-        """Return False if a member has started the job for this event. Otherwise tell them that this one does."""
+        """Return False if this member must not start the job for this event. Otherwise tell the others that it does."""
         engine = self._engine
-        await self._loaded.wait()
+        await self.loaded.wait()
         if self._record.unused_claim == job_digest(event):
             self._record.unused_claim = ""
             self._awaits_earlier_run = False
@@ -142,6 +145,8 @@ class Job:
             return True
         with trio.move_on_after(TIMEOUT_S):
             await engine.wait_until(lambda: not engine.node.is_adding_members)
+        if await hand_over(engine, self.handler.once, event, partial(self.has_started, event)):
+            return False
         for _ in range(ASKS_MAX):
             self._is_asking = True
             is_contended = await self._exchange()
@@ -149,7 +154,7 @@ class Job:
             if not is_contended:
                 break
             await trio.sleep(self._rng.uniform(0, PAUSE_S))
-        if job_digest(event) in self._record.started:
+        if self.has_started(event) or is_outdated(engine.node, self.handler.once, event, engine.clock()):
             return False
         if engine.life.end_requested.is_set():  # The members may not have been asked. The next daemon resumes the run.
             await trio.sleep_forever()
@@ -168,17 +173,20 @@ class Job:
     def _note_start(self, event: UserEvent) -> None:
         node, name, state, wall_time = self._engine.node, self.handler.once, self._state(), self._wall_time()
         self._record.note_start(job_digest(event), wall_time, state.last_order)
-        order = self._keeper.own_starts[name] = self._record.running_since
-        start = Start(order, int(wall_time), node.name, ceil(min(self.handler.timeout_s, SECONDS_MAX)))
-        # A lost run remains a trouble until this one has succeeded.
-        self._keeper.put(
-            name, JobState(start=start, failure=last_failure(node, state, wall_time, self._engine.clock()))
+        order = self._record.running_since
+        self._record.note_event(event, order)
+        news = JobState(
+            start=Start(order, int(wall_time), node.name, ceil(min(self.handler.timeout_s, SECONDS_MAX)), JUST_NOW),
+            # A lost run remains a trouble until this one has succeeded.
+            failure=last_failure(node, state, wall_time, self._engine.clock()),
+            payloads=payloads_after(state, order, payload_digest(event)),
         )
+        self._keeper.put(name, news)
 
     async def note_launch(self, token: bytes) -> None:
         """Save that a script starts for a user event, so that the next daemon expects a result."""
         if not self.handler.unique:  # Otherwise `claim` has done that.
-            await self._loaded.wait()
+            await self.loaded.wait()
             self.running.add(token)
             self._awaits_earlier_run = False
             self._record.note_launch(self._wall_time())
@@ -202,12 +210,12 @@ class Job:
 
     async def note_lost_result(self) -> None:
         """Count a run of the previous daemon as failed if the handler service has not had its result."""
-        await self._loaded.wait()
+        await self.loaded.wait()
         if self._awaits_earlier_run and self._record.unused_claim not in self.queued:
             await self._note_end(NO_RESULT, NO_RESULT)
 
     async def _note_end(self, failure: str, outcome: str, start: int = 0) -> None:
-        await self._loaded.wait()
+        await self.loaded.wait()
         record = self._record
         name = self._engine.node.name
         # Handlers without `unique` may run many times a second.
@@ -228,7 +236,7 @@ class Job:
         if is_news:
             self._log(f"ran {self.handler.once}, which {outcome}")
         if self.handler.unique:
-            result = Result(run.time, int(self._wall_time()), name, failure)
+            result = Result(run.time, int(self._wall_time()), name, failure, JUST_NOW)
             self._keeper.put(self.handler.once, JobState(failure=result) if failure else succeeded(result))
             await self._keeper.file.save()
         if is_news or was_running:
@@ -258,7 +266,8 @@ class Job:
         cause = TroubleCause.JOB if self.handler.unique else TroubleCause.HANDLER
         advice = advise(*OUTPUT_ADVICE, "to dismiss the failure, run:", command(f"gossipctl reset-failed {name}"))
         age_s = max(self._wall_time() - self._record.last.time / 1000, 0.0)
-        engine.faults.report(self, Fault(cause, f"{LAST_RUN}{name} {self.failure}", advice), age_s=age_s)
+        fault = Fault(cause, f"{LAST_RUN}{name} {self.failure}", advice, job=name if self.handler.unique else "")
+        engine.faults.report(self, fault, age_s=age_s)
 
     async def _exchange(self) -> bool:
         """Merge the record with those of the first members. Return True if one of them is about to claim a run."""
@@ -282,79 +291,16 @@ class Job:
 
     def _merge(self, shared: SharedLedger) -> None:
         self._record.merge(shared.ledger, is_from_peer=True)
+        if shared.row:
+            self._engine.node.jobs.merge_rows([shared.row], self._engine.clock())
         self._changed.set()
 
     def _shared(self) -> SharedLedger:
-        return SharedLedger(self._key, self._record.encode(), self._is_asking)
+        row = encode_row(self.handler.once, self._state()) if self.handler.unique else b""
+        return SharedLedger(self._key, self._record.encode(), self._is_asking, row)
 
 
 def _start_in(token: bytes) -> int:
     """Return the claimed start that a token names, or 0. Those of version 0.4 name none."""
     start = b"".join(token.split()[2:])
     return int(start) if start.isdigit() else 0
-
-
-class Jobs:
-    """Has a `Job` for each handler with `once` that runs for member events or user events."""
-
-    def __init__(self, engine: Engine, candidates: Candidates, snapshot_path: str, tasks: Tasks) -> None:
-        self._engine = engine
-        self._keeper = JobKeeper(engine, snapshot_path)
-        self._new_job = partial(Job, engine, candidates=candidates, snapshot_path=snapshot_path, keeper=self._keeper)
-        self._tasks = tasks
-        self.by_key: dict[str, Job] = {}
-        engine.node.jobs.listeners.append(self._on_change)
-
-    def start(self) -> None:
-        """Follow the job table. Call this after the first `replace`."""
-        self._tasks.start(self._keeper.run)
-
-    def _on_change(self, name: str) -> None:
-        if job := self.by_key.get(f"{JOB_PREFIX}{name}-1"):
-            job.wake()
-
-    def replace(self, handlers: Sequence[Handler]) -> None:
-        counts: Counter[str] = Counter()
-        earlier = self.by_key
-        self.by_key = {}
-        for handler in handlers:
-            if handler.once and any(kind not in (MEMBERS, TROUBLE) for kind, _ in handler.filters):
-                name = JOB_PREFIX + handler.once
-                if not handler.unique:  # Several such handlers may have one name.
-                    name += f".{zlib.crc32(ascii(sorted(map(tuple, handler.filters))).encode()):08x}"
-                counts[name] += 1
-                key = f"{name}-{counts[name]}"
-                if key not in earlier:
-                    earlier[key] = self._new_job(key, handler)
-                    self._tasks.start(earlier[key].run)
-                self.by_key[key] = earlier.pop(key)
-                self.by_key[key].handler = handler
-        self._keeper.set_handlers(handlers)
-        for job in earlier.values():
-            job.stop()
-
-    def stop(self) -> None:
-        """End the tasks. Results that arrive afterwards are still recorded."""
-        self._keeper.stop()
-        for job in self.by_key.values():
-            job.stop()
-
-    def of(self, handler: Handler) -> Job | None:
-        return next((job for job in self.by_key.values() if job.handler == handler), None)
-
-    def of_token(self, token: bytes) -> Job | None:
-        return self.by_key.get(token.partition(b" ")[0].decode(errors="replace"))
-
-    async def reset(self, once: str) -> list[str]:
-        """End the troubles of the jobs with this name, or of all if it is "". Return their names."""
-        failed = [job for job in self.by_key.values() if job.failure and once in ("", job.handler.once)]
-        dismissed = self._keeper.dismiss(once)
-        names = sorted({*dismissed, *(job.handler.once for job in failed)})
-        for name in names:
-            text = f"no longer reports a trouble of {name}: an administrator has run reset-failed"
-            self._engine.run_in_core(partial(self._engine.node.host.shared_log.write, history.JOB, text))
-        if dismissed:
-            await self._keeper.file.save()
-        for job in failed:
-            await job.reset()
-        return names

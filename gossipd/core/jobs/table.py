@@ -2,17 +2,21 @@
 
 A change is broadcast, and push/pulls repair what was missed. Each part of a job's state begins with its *order*, and
 the greater part wins. An order lies above all that its writer knew of, so the members' clocks need not agree. The order
-of a run and its result is its time in job_record.py. The wait for a success is an age, which grows only while members
-are running.
+of a run and its result is its time in record.py.
+
+Some parts end with an age, which every copy lets grow by its monotonic clock. The merge keeps the greatest, so an age
+counts the time during which any member was running, whatever the wall clocks do.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from enum import StrEnum
+from functools import partial
 from math import inf
+from operator import add
 from typing import Any, NamedTuple
 
 from gossipd.base.text import to_bytes, to_text
@@ -24,6 +28,8 @@ JOBS_MAX = 200  # A further job displaces a removed one, or else is not followed
 ROW_BYTES_MAX = 4000
 ORDER_MAX = 2**53
 SECONDS_MAX = 2**35
+EARLIER_PAYLOADS_MAX = 8
+SAME_TIME_S = 5.0  # Two clocks agree, and so do a time and an age, if they differ by no more than this.
 
 
 class Setup(NamedTuple):
@@ -38,6 +44,7 @@ class Start(NamedTuple):
     at: int = 0  # In Unix seconds, by the member's clock.
     member: str = ""
     timeout_s: int = 0
+    age_s: float = 0  # This is 0 if it is unknown, and begins at JUST_NOW.
 
 
 class Result(NamedTuple):
@@ -45,6 +52,19 @@ class Result(NamedTuple):
     at: int = 0
     member: str = ""
     failure: str = ""  # Such as "timed out".
+    age_s: float = 0
+
+
+JUST_NOW = 1
+
+
+def time_of(part: Start | Result, wall_time: float) -> int:
+    """Return the time of a start or a result by this member's clock, which may differ or may have been stepped."""
+    return _local_time(part.at, wall_time - (part.age_s - JUST_NOW)) if part.age_s else part.at
+
+
+def _local_time(recorded: int, by_age: float) -> int:
+    return recorded if abs(by_age - recorded) <= SAME_TIME_S else max(int(by_age), 0)
 
 
 class Dismissal(NamedTuple):
@@ -65,6 +85,42 @@ class Wait(NamedTuple):
     waited_s: float = 0
 
 
+class Schedule(NamedTuple):
+    order: int = 0
+    member: str = ""
+    text: str = ""  # See base/schedules.py. It is empty for a job that only events start.
+
+
+class Due(NamedTuple):
+    """The first due time that has had no start, with a countdown for members that have no calendar. See plan.py."""
+
+    order: int = 0
+    at: int = 0  # In Unix seconds, or 0 if there is no plan.
+    member: str = ""  # The planner, whose wall clock the countdown follows.
+    gap_s: int = 0  # The time from this due time to the following one.
+    lead_s: int = 0  # The value of `waited_s` at the due time.
+    attempt: int = 0  # This is not 0 if a clock that was far ahead has already caused a run for the due time.
+    excused_s: int = 0  # This much of a delay is no miss.
+    waited_s: float = 0
+
+    @property
+    def late_s(self) -> float:
+        """The time since the due time, which is negative before it."""
+        return self.waited_s - self.lead_s
+
+    def local_time(self, wall_time: float) -> int:
+        """Return the due time by this member's clock, or 0 if there is no plan."""
+        return _local_time(self.at, wall_time - self.late_s) if self.at else 0
+
+
+class Payloads(NamedTuple):
+    """The digests (see record.py) of the events that may be sent again."""
+
+    order: int = 0  # That of the start for which `last` stands.
+    last: str = ""
+    earlier: str = ""  # Those whose runs have not succeeded, separated by spaces.
+
+
 class JobState(NamedTuple):
     """The state of a job, or a change of it, which leaves the other parts at their defaults."""
 
@@ -74,6 +130,9 @@ class JobState(NamedTuple):
     success: Result = Result()
     dismissal: Dismissal = Dismissal()
     wait: Wait = Wait()
+    schedule: Schedule = Schedule()
+    due: Due = Due()
+    payloads: Payloads = Payloads()
 
     @property
     def is_open(self) -> bool:
@@ -101,6 +160,21 @@ class JobState(NamedTuple):
     def with_waited(self, waited_s: float) -> JobState:
         return self._replace(wait=self.wait._replace(waited_s=waited_s))
 
+    def with_ages(self, of_wait: Callable[[float], float], of_run: Callable[[float], float]) -> JobState:
+        """Return the state with these functions applied to the two waits, and to the known ages of the runs."""
+        start, failure, success, due = self.start, self.failure, self.success, self.due
+        return self._replace(
+            start=start._replace(age_s=of_run(start.age_s)) if start.age_s else start,
+            failure=failure._replace(age_s=of_run(failure.age_s)) if failure.age_s else failure,
+            success=success._replace(age_s=of_run(success.age_s)) if success.age_s else success,
+            wait=self.wait._replace(waited_s=of_wait(self.wait.waited_s)),
+            due=due._replace(waited_s=of_wait(due.waited_s)) if due.at else due,
+        )
+
+
+def _zero(age_s: float) -> float:
+    return 0
+
 
 def succeeded(result: Result) -> JobState:
     return JobState(success=result, wait=Wait(result.order, Reset.SUCCEEDED))
@@ -109,13 +183,17 @@ def succeeded(result: Result) -> JobState:
 class _Entry(NamedTuple):
     state: JobState
     merged_at: float
+    suspended_s: float
 
 
 class JobTable:
     """The states by `once` name. The `listeners` get the name of a job whose state has changed, other than by time."""
 
-    def __init__(self) -> None:
+    def __init__(self, suspended_s: Callable[[], float] = float) -> None:
+        """`suspended_s` is that of `Node`. A run grows older during a suspension, but nothing is waited for."""
         self.listeners: list[Callable[[str], None]] = []
+        self.refused = ""  # The last job for which there was no room.
+        self._suspended_s = suspended_s
         self._entries: dict[str, _Entry] = {}
 
     def __contains__(self, name: str) -> bool:
@@ -128,20 +206,25 @@ class JobTable:
     def get(self, name: str, now: float) -> JobState:
         if name not in self._entries:
             return JobState()
-        state, merged_at = self._entries[name]
-        return state.with_waited(state.wait.waited_s + now - merged_at) if state.setup.is_active else state
+        state, merged_at, suspended_s = self._entries[name]
+        waited_s = now - merged_at if state.setup.is_active else 0.0
+        elapsed_s = now - merged_at + self._suspended_s() - suspended_s
+        return state.with_ages(partial(add, waited_s), partial(add, elapsed_s))
 
     def merge(self, name: str, news: JobState, now: float) -> bool:
-        """Add what another copy knows, and return True if that is more than a longer wait."""
+        """Add what another copy knows, and return True if that is more than greater ages."""
         if name not in self._entries and len(self._entries) >= JOBS_MAX:
             removed = self._entries.keys() - self.names()
-            if not (removed and news.setup.is_active):
+            if not news.setup.is_active:
+                return False
+            if not removed:
+                self.refused = name
                 return False
             del self._entries[min(removed)]
         known = self.get(name, now)
         state = JobState._make(map(max, known, news))
-        is_change = state.with_waited(0) != known.with_waited(0)
-        self._entries[name] = _Entry(state, now)
+        is_change = state.with_ages(_zero, _zero) != known.with_ages(_zero, _zero)
+        self._entries[name] = _Entry(state, now, self._suspended_s())
         if is_change:
             self._announce(name)
         return is_change
@@ -160,20 +243,32 @@ class JobTable:
         rows = (encode_row(name, self.get(name, now)) for name in self._entries)
         return [row for row in rows if len(row) <= ROW_BYTES_MAX]
 
-    def merge_rows(self, rows: Iterable[bytes], now: float, off_s: float = 0.0) -> None:
-        """Merge the valid rows. If they were stored for `off_s`, a wait with a shorter limit begins anew."""
+    def merge_rows(self, rows: Iterable[bytes], now: float, off_s: float | None = None) -> None:
+        """Merge the valid rows.
+
+        If they were stored for `off_s`, the ages of runs are unknown, and a wait with a shorter limit begins anew.
+        """
         for row in rows:
             with suppress(*JSON_ERRORS):
                 name, state = _decode_row(row)
-                is_excused = off_s > state.setup.overdue_s and not state.is_overdue
-                self.merge(name, state.with_waited(0) if is_excused else state, now)
+                if off_s is not None:
+                    is_excused = off_s > state.setup.overdue_s and not state.is_overdue
+                    state = (state.with_waited(0) if is_excused else state).with_ages(float, _zero)
+                self.merge(name, state, now)
 
 
 def encode_row(name: str, state: JobState) -> bytes:
-    """Return a JSON array of the name and the parts, which are arrays too. A part with its defaults is empty."""
-    parts = zip(state.with_waited(int(state.wait.waited_s)), JobState(), strict=True)
-    row = [name, *(() if part == default else part for part, default in parts)]
+    """Return a JSON array of the name and the parts, which are arrays too. Defaults at their ends are left out."""
+    parts = [*map(_trimmed, state.with_ages(int, int), JobState())]
+    row = [name, *_trimmed(parts, [[]] * len(parts))]
     return to_bytes(json.dumps(row, ensure_ascii=False, separators=(",", ":")))
+
+
+def _trimmed(values: Sequence[object], defaults: Sequence[object]) -> list[object]:
+    kept = [*values]
+    while kept and kept[-1] == defaults[len(kept) - 1]:
+        kept.pop()
+    return kept
 
 
 def _decode_row(row: bytes) -> tuple[str, JobState]:

@@ -1,0 +1,31 @@
+"""The packages work without cronsim, and the advice for installing it works in the service's sandbox."""
+
+from __future__ import annotations
+
+from tests.packages.conftest import INSTALL
+from tests.support.booted import OLDEST, Machine
+from tests.support.processes import WAIT_S
+
+JOB = '[[job]]\nname = "backup"\nschedule = "30 4 1 1 *"\nuser = "nobody"\nrun = "touch /var/tmp/backup"\n'
+
+
+def install_cronsim(machine: Machine) -> None:
+    """Follow the advice of `gossipd --check` if the machine has a [[job]] and lacks cronsim, as Debian 12 does."""
+    if advice := machine.output("gossipd --check").partition("run as root: ")[2]:
+        machine.run(f"export PIP_NO_INDEX=1 PIP_FIND_LINKS=/root/wheels; {advice.splitlines()[0]}")
+
+
+def test_a_running_daemon_accepts_a_job_after_the_advice_and_follows_the_machines_zone(boot, system):
+    (machine,) = boot("a", layers=[system])
+    machine.run(f"{INSTALL} && systemctl start gossipd")
+    machine.write("/etc/gossipd/backup.toml", JOB)
+    if system == OLDEST:
+        assert "backup.toml:3: job.schedule: it needs the Python package cronsim" in machine.output("gossipctl reload")
+    install_cronsim(machine)
+    assert "job" in machine.run("gossipctl reload")
+    machine.run("gossipctl event backup")
+    assert machine.wait("stat -c %U /var/tmp/backup", WAIT_S).strip() == "nobody"
+
+    assert "job" not in machine.run("gossipctl reload")
+    machine.run("ln -sf ../usr/share/zoneinfo/Asia/Tokyo /etc/localtime")
+    assert "job" in machine.run("gossipctl reload")
