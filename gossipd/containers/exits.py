@@ -7,7 +7,6 @@ The removal may still come first, and then at most the occasional event `stop` t
 
 from __future__ import annotations
 
-import os
 import select
 import signal
 import time
@@ -19,6 +18,7 @@ from io import FileIO
 from threading import Thread
 from typing import Any
 
+from gossipd.base.pidfd import pidfd_open
 from gossipd.config.service_lists import INSTANCES_MAX
 
 WATCHED_MAX = INSTANCES_MAX  # Each of Podman's containers takes a thread and a descriptor.
@@ -67,7 +67,7 @@ class Exits:
                 watch = self._watches[id] = _Watch(details, bool(self.podman_version))
                 if self.podman_version >= PODMAN_MIN:
                     with suppress(OSError, TypeError, OverflowError, RuntimeError):  # The exit stays unknown.
-                        Thread(target=self._await, args=(id, watch, FileIO(os.pidfd_open(pid))), daemon=True).start()
+                        Thread(target=self._await, args=(id, watch, FileIO(pidfd_open(pid))), daemon=True).start()
 
     def forget(self, id: str) -> None:
         self._watches.pop(id, None)

@@ -8,10 +8,10 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
 
 import pytest
 
+from gossipd.base.pidfd import pidfd_open
 from tests.support import booted
 from tests.support.booted import Booted, Failed, Machine
 from tests.support.netns import Namespace, Network
@@ -106,7 +106,7 @@ def test_a_machine_that_does_not_finish_booting_is_removed():
     class Stuck(Machine):
         def boot(self):
             super().boot()
-            seen.extend([self.root, os.pidfd_open(self._leader)])
+            seen.extend([self.root, pidfd_open(self._leader)])
             raise Failed("stuck")
 
     with Network(["stuck"]) as network, pytest.raises(Failed, match="stuck"):
@@ -129,14 +129,15 @@ def test_a_machine_ends_with_a_test_that_is_killed():
         preexec_fn=die_with_parent,
     ) as test:
         try:
-            init = os.pidfd_open(int(test.stdout.readline()))
+            pid = int(test.stdout.readline())
+            init = pidfd_open(pid)
         finally:
             test.kill()
     try:
         wait_until(lambda: has_ended(init), "the machine has ended", WITHIN_S)
     finally:
-        with suppress(ProcessLookupError):
-            signal.pidfd_send_signal(init, signal.SIGKILL)
+        if not has_ended(init):
+            os.kill(pid, signal.SIGKILL)
         os.close(init)
         booted.remove_groups(booted.control_groups(test.pid, "killed"))
 
