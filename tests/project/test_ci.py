@@ -10,7 +10,7 @@ import pytest
 from tests.support.paths import ROOT
 
 TARGETS = sorted(
-    ["check", "dependencies", "test-scenarios", "test-packages", "test-debian", "test-slow", "test-newest", "test"]
+    ["check", "dependencies", "test-scenarios", "test-packages", "test-debian", "test-slow", "test-oldest", "test"]
 )
 # If the file TARGET.fails exists, the target prints it and fails, but only once.
 MAKE = """#!/bin/sh
