@@ -32,7 +32,9 @@ SAMPLES = (
     b'{"started": {}, "last": [3, "a", ""], "running": 0, "event": [2, ["x", "6162", 7, 2]]}',
     encode_row("x", _STATE),
     encode_row("x", JobState(_STATE.setup, Start(2, 3, "a", 9, 5), due=Due(1, 9, "a", 60, 5, 3, 1, 2))),
-    encode_row("x", JobState(_STATE.setup, schedule=Schedule(1, "a", "* * * * * UTC"), payloads=Payloads(2, "a", "b"))),
+    encode_row(
+        "x", JobState(_STATE.setup, schedule=Schedule(1, "a", "* * * * * UTC"), payloads=Payloads(2, "a", 1, "b"))
+    ),
     Request(UserEvent("x", b"ab", 7, False, attempt=2), True).encode(),
     b'[["0123456789abcdef", "ann", 5, "sleep 9"]]',
 )

@@ -10,7 +10,7 @@ from fnmatch import fnmatch
 
 import pytest
 
-from gossipd.core.jobs.states import GRACE_S
+from gossipd.model.health.jobs import GRACE_S
 from tests.packages.conftest import TOLERATES_SLOW_RESTARTS
 from tests.packages.guides import follow
 from tests.packages.test_cronsim import install_cronsim

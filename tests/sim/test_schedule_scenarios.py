@@ -21,9 +21,8 @@ import pytest
 import trio
 
 from gossipd.core.jobs.plan import TURN_S
-from gossipd.core.jobs.states import GRACE_S
 from gossipd.core.jobs.table import SAME_TIME_S
-from gossipd.model.health.jobs import TROUBLED
+from gossipd.model.health.jobs import GRACE_S, TROUBLED
 from gossipd.model.members.stops import StopKind
 from tests.sim.test_job_scenarios import is_cleared
 from tests.support.job_cluster import EPOCH, job_cluster, scheduled

@@ -12,7 +12,7 @@ members with the job act one after the other, so the second takes over whatever 
 The schedule follows the wall clock of one member, the *planner*, which keeps the countdown of `Due` in step with it.
 The others read the time from that countdown, and states.py finds a miss by it, so their clocks do not matter. A member
 whose clock agrees becomes the planner when it moves the plan on. Any member does if the planner has been gone for a
-while, or has resigned because its clock has jumped.
+while, or has resigned because its clock has jumped or it cannot follow the schedule.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ from typing import NamedTuple
 
 from gossipd.base.text import rfc3339
 from gossipd.core.events import UserEvent
+from gossipd.core.jobs.record import payload_digest
+from gossipd.core.jobs.requests import unsuccessful
 from gossipd.core.jobs.states import member_or_departed
 from gossipd.core.jobs.table import SAME_TIME_S, Due, JobState
 from gossipd.core.node import Node
@@ -60,10 +62,10 @@ def is_running(node: Node, state: JobState, now: float) -> bool:
 
 
 def is_outdated(node: Node, name: str, event: UserEvent, now: float) -> bool:
-    """Return True if a run that has waited must not start. Only one for an event that a member has sent always may."""
-    if event.ltime:
-        return False
+    """Return True if a run that has waited must not start. The first for an event that a member has sent always may."""
     state = node.jobs.get(name, now)
+    if event.ltime:
+        return bool(event.attempt) and payload_digest(event) not in unsuccessful(state)
     is_passed = event.attempt in (0, state.due.attempt) and (event.payload or b"") < rfc3339(state.due.at).encode()
     return is_passed or is_running(node, state, now)
 

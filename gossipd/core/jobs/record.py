@@ -82,6 +82,10 @@ class JobRecord:
         self.running_since = self._next_time(wall_time, after)
         self._add({digest: self.running_since})
 
+    def payload_of(self, start: int) -> str:
+        """Return the first part of the digest of the run that began at `start`, which is its `payload_digest`."""
+        return next((digest[:_HASH_LENGTH] for digest, at in self.started.items() if at == start), "")
+
     def note_event(self, event: UserEvent, start: int) -> None:
         if start > self.event_time:
             self.event = event

@@ -63,4 +63,12 @@ def unsuccessful(state: JobState) -> list[str]:
 def payloads_after(state: JobState, start: int, digest: str) -> Payloads:
     """Return the payloads once the run with this order and `payload_digest` has started."""
     earlier = [one for one in unsuccessful(state) if one != digest]
-    return Payloads(start, digest, " ".join(earlier[-EARLIER_PAYLOADS_MAX:]))
+    return Payloads(start, digest, earlier=" ".join(earlier[-EARLIER_PAYLOADS_MAX:]))
+
+
+def payloads_without(payloads: Payloads, digest: str) -> Payloads:
+    """Return the payloads after a success for this one, whose run a later one may have overtaken."""
+    earlier = " ".join(one for one in payloads.earlier.split() if one != digest)
+    if earlier == payloads.earlier:
+        return payloads
+    return payloads._replace(revision=payloads.revision + 1, earlier=earlier)

@@ -29,18 +29,18 @@ from gossipd.core.serf.members.departures import Stage
 from gossipd.core.swim.push_pull import periodic_interval_s
 from gossipd.core.swim.table import Member
 from gossipd.model.health.advice import Advice, AdvicePart, advise, command
-from gossipd.model.health.jobs import LAST_RUN, NO_RESULT, TROUBLED, JobStatus
+from gossipd.model.health.jobs import GRACE_S, LAST_RUN, NO_RESULT, TROUBLED, JobStatus
 from gossipd.model.health.troubles import Trouble, TroubleCause
 from gossipd.model.members.stops import StopKind
 
 LOST_S = 60.0
 """A run has no result once its member has been away for this long. A shorter absence may be a split."""
-GRACE_S = 120.0
-"""A start may be this late, and a job may lack members for this long."""
 REPAIR_S = 30.0
 """In a large cluster, a start may be late by this much plus the time between two push/pulls, which repair a loss."""
 CUT_OFF_GRACE_S = 300.0
 """A job that is not late may lack members for this long if it may be this node that is cut off."""
+EXCUSE_MAX_S = 86400
+"""A dismissed miss stays quiet for at most this long. The gap after a Friday says nothing about the next ones."""
 OUTPUT_COMMAND = command("journalctl -e -u gossipd -u gossipd-handlers")
 
 
@@ -149,7 +149,7 @@ class _Case:
             return None
         member = self.running_on or self.members[0]
         reason = f"the job {self._name} has not started at its due time"
-        remedy = advise(f"check that {member} has its schedule, and there, run:", OUTPUT_COMMAND)
+        remedy = advise(f"check that {member} has its schedule and an idle script, and there, run:", OUTPUT_COMMAND)
         return self._late(JobStatus.MISSED, member, self._now - self._delay_s, reason, remedy)
 
     def overdue(self) -> Verdict | None:
@@ -237,7 +237,7 @@ def dismissed(node: Node, state: JobState, wall_time: float, now: float, reset: 
     wait = Wait(state.wait.order + 1, reset)  # The success of a run in progress still replaces this.
     due = state.due
     if due.late_s > due.excused_s + GRACE_S:
-        gap_s = max(due.gap_s, 1)
+        gap_s = min(max(due.gap_s, 1), EXCUSE_MAX_S)
         due = due._replace(excused_s=(int(due.late_s) // gap_s + 1) * gap_s)
     return JobState(failure=failure, dismissal=Dismissal(failure.order), wait=wait, due=due)
 

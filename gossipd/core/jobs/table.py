@@ -118,6 +118,7 @@ class Payloads(NamedTuple):
 
     order: int = 0  # That of the start for which `last` stands.
     last: str = ""
+    revision: int = 0  # This grows when a late success takes a digest out of `earlier`.
     earlier: str = ""  # Those whose runs have not succeeded, separated by spaces.
 
 

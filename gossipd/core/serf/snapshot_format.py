@@ -42,6 +42,7 @@ gossipd adds these lines, which Serf skips as comments:
     # event: N HEX              The Lamport time and the digest of a user event that was delivered or skipped.
     # unsent: TIME HEX          An encoded user event that waits for this node to find its cluster.
     # run: STATE HEX HEX        The digest of a handler that is "waiting" or has "started", and its encoded user event.
+    # attempt: N                The next run repeats a payload of a job (see jobs/requests.py).
     # mark: N                   The latest mark of this node for which the file accounts (see handler_runs.py).
     # silence: TIME HEX         The start of a silence in Unix seconds, and its encoded record.
 
@@ -108,6 +109,7 @@ _EVENTS = b"# events: "
 _EVENT = b"# event: "
 _UNSENT = b"# unsent: "
 _RUN = b"# run: "
+_ATTEMPT = b"# attempt: "
 _MARK = b"# mark: "
 _SILENCE = b"# silence: "
 _LOST_DATA = bytes(8)  # A power cut leaves NULs, which may begin in the middle of a line.
@@ -125,6 +127,7 @@ _EVENTS_LINE = re.compile(_EVENTS + b" ".join((_LIMIT, _LTIME, _LIMIT, _LTIME)))
 _EVENT_LINE = re.compile(_EVENT + _LTIME + rb" ([0-9a-f]{16})")
 _SILENCE_LINE = re.compile(_SILENCE + _TIME + rb" ((?:[0-9a-f]{2})+)")
 _RUN_LINE = re.compile(_RUN + rb"(waiting|started) ([0-9a-f]{16}) ([0-9a-f]+)")
+_ATTEMPT_LINE = re.compile(_ATTEMPT + rb"(\d{1,16})")
 _MARK_LINE = re.compile(_MARK + _LTIME)
 _UNSENT_LINE = re.compile(_UNSENT + _TIME + rb" ([0-9a-f]+)")
 
@@ -152,6 +155,7 @@ class SnapshotParser:
         self._has_clock = False
         self._has_horizon = False
         self._runs_bytes = 0
+        self._attempt = 0  # That of the next run.
         self._partial_line = b""
         self._skipping_line = False  # True while the rest of an overlong line is discarded.
         self._skipped_members = 0  # The number of lines that were ignored because of `members_max`.
@@ -214,7 +218,7 @@ class SnapshotParser:
         elif line.startswith(_EVENT_CLOCK):
             restored.event_clock = self._parse_clock(line, _EVENT_CLOCK, restored.event_clock)
             restored.events = None
-        elif line.startswith((_EVENTS, _EVENT, _UNSENT, _RUN, _MARK)):
+        elif line.startswith((_EVENTS, _EVENT, _UNSENT, _RUN, _ATTEMPT, _MARK)):
             self._parse_event_history(line)
         elif line.startswith(_QUERY_CLOCK):
             restored.query_clock = self._parse_clock(line, _QUERY_CLOCK, restored.query_clock)
@@ -321,8 +325,11 @@ class SnapshotParser:
         elif (fields := _RUN_LINE.fullmatch(line)) and (event := _decode_event(fields[3], LTIME_LIMIT)):
             self._runs_bytes += len(line)
             if self._runs_bytes <= RUNS_BYTES_MAX:
-                replay = UserEvent(event.name, event.payload, event.ltime, event.coalesce, is_replay=True)
+                replay = UserEvent(event.name, event.payload, event.ltime, event.coalesce, True, self._attempt)
                 restored.events.runs[HandlerRun(replay, fields[2].decode())] = fields[1] == b"started"
+            self._attempt = 0
+        elif fields := _ATTEMPT_LINE.fullmatch(line):
+            self._attempt = int(fields[1])
         elif fields := _MARK_LINE.fullmatch(line):
             restored.events.mark = int(fields[1])
         else:
@@ -458,6 +465,8 @@ def _run_lines(runs: dict[HandlerRun, bool]) -> list[bytes]:
         room -= len(line)
         if room < 0:
             break
+        if event.attempt:
+            lines.append(_ATTEMPT + b"%d" % event.attempt)
         lines.append(line)
     return lines
 

@@ -2,8 +2,8 @@
 
 No member owns the settings of a job. A member publishes its own limit or schedule when it has edited that, when the
 table's author no longer has the job, and whenever the table has a laxer limit or no schedule. The table therefore ends
-up with the shortest limit and the last edit of the schedule, and a job is removed only if its last handler was removed
-on purpose.
+up with the shortest limit, and with the last edit of the schedule or else its oldest form. A job is removed only on
+purpose.
 
 The file has a line with the time, this member's settings and its counts of sent payloads, followed by the table's rows.
 """
@@ -21,7 +21,7 @@ from gossipd.config.handlers import Handler
 from gossipd.core.jobs.members import OBSERVE_S, has_job
 from gossipd.core.jobs.record import DIGEST_LENGTH_MAX
 from gossipd.core.jobs.requests import unsuccessful
-from gossipd.core.jobs.states import GRACE_S, dismissed, judge, member_or_departed, other_members_with, unknown_run
+from gossipd.core.jobs.states import dismissed, judge, member_or_departed, other_members_with, unknown_run
 from gossipd.core.jobs.table import JOBS_MAX, SECONDS_MAX, Due, JobState, Reset, Schedule, Setup, Wait
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.reasons import BAD_FIELD
@@ -30,7 +30,7 @@ from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.state.record_file import RecordFile
 from gossipd.errors import WireError
 from gossipd.model.health.advice import advise, command
-from gossipd.model.health.jobs import TROUBLED, JobStatus
+from gossipd.model.health.jobs import GRACE_S, TROUBLED, JobStatus
 from gossipd.model.health.troubles import TroubleCause
 from gossipd.model.json_values import JSON_ERRORS, read_number, read_text
 
@@ -169,7 +169,8 @@ class JobKeeper:
         is_edited = self._schedules.get(name, text) != text
         away_s = AUTHOR_AWAY_S if text else inf  # The job must not stop unnoticed while its only schedule is away.
         if text != shared.text and (is_edited or not shared.text or self._may_replace(name, shared.member, away_s)):
-            news = news._replace(schedule=Schedule(self._next_order(shared.order), self._node.name, text))
+            order = self._next_order(shared.order) if is_edited or shared.text else self._first_order(shared.order)
+            news = news._replace(schedule=Schedule(order, self._node.name, text))
         was_unscheduled = is_added_again or not (shared.text or self._schedules.get(name))
         if text and was_unscheduled and state.due.at < self._wall_time() - GRACE_S:
             self._drop_plan(name)
@@ -201,6 +202,10 @@ class JobKeeper:
     def _next_order(self, order: int) -> int:
         return 1 + max(order, int(self._wall_time() * 1000))
 
+    def _first_order(self, order: int) -> int:
+        """Return an order that lies below every edit and falls with time, because a cluster may have a schedule."""
+        return 1 + max(order, SECONDS_MAX - int(self._wall_time()))
+
     def state(self, name: str) -> JobState:
         return self._table.get(name, self._engine.clock())
 
@@ -210,8 +215,8 @@ class JobKeeper:
     def dismiss(self, once: str) -> list[str]:
         """End the trouble of the job with this name, or of all if it is "". Return the names of the changed jobs.
 
-        A job without members is removed, until one of them returns. That needs no trouble if it is named and all of
-        them are retired.
+        A job without members is removed until one of them returns, but only by its name, or it would stop unnoticed.
+        That needs no trouble if all of them are retired.
         """
         node, now, wall_time = self._node, self._engine.clock(), self._wall_time()
         names = []
@@ -219,11 +224,12 @@ class JobKeeper:
             status = judge(node, name, wall_time, now).status
             is_vacant = status is JobStatus.NO_MEMBER
             is_orphan = name not in self._handlers and not other_members_with(node, name)
-            if status in TROUBLED or (is_orphan and once):
+            is_removed = name == once and (is_vacant or is_orphan)
+            if is_removed or (status in TROUBLED and not is_vacant):
                 names.append(name)
                 reset = Reset.ADDED if is_vacant else Reset.DISMISSED
                 self.put(name, dismissed(node, self.state(name), wall_time, now, reset))
-                if is_orphan or is_vacant:
+                if is_removed:
                     self._remove(name)
                     self._drop_plan(name)
         return names

@@ -28,7 +28,7 @@ from gossipd.core.alerting.keepers import KEEPERS
 from gossipd.core.events import UserEvent
 from gossipd.core.jobs.plan import is_outdated
 from gossipd.core.jobs.record import JobRecord, job_digest, payload_digest, settled_run
-from gossipd.core.jobs.requests import payloads_after
+from gossipd.core.jobs.requests import payloads_after, payloads_without
 from gossipd.core.jobs.states import OUTPUT_COMMAND, last_failure, unknown_run
 from gossipd.core.jobs.table import JUST_NOW, SECONDS_MAX, JobState, Result, Start, encode_row, succeeded
 from gossipd.core.serf.ledger_exchange import TIMEOUT_S, SharedLedger
@@ -237,7 +237,9 @@ class Job:
             self._log(f"ran {self.handler.once}, which {outcome}")
         if self.handler.unique:
             result = Result(run.time, int(self._wall_time()), name, failure, JUST_NOW)
-            self._keeper.put(self.handler.once, JobState(failure=result) if failure else succeeded(result))
+            payloads = payloads_without(self._state().payloads, record.payload_of(start))
+            news = JobState(failure=result) if failure else succeeded(result)._replace(payloads=payloads)
+            self._keeper.put(self.handler.once, news)
             await self._keeper.file.save()
         if is_news or was_running:
             await self._file.save()

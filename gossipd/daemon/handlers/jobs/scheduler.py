@@ -13,7 +13,8 @@ import trio
 from gossipd.base.schedules import last_due, next_due
 from gossipd.config.handlers import Handler
 from gossipd.core.events import UserEvent
-from gossipd.core.jobs.plan import Calendar, Planner, resignation
+from gossipd.core.jobs.plan import Calendar, Planner, due_event, resignation
+from gossipd.core.jobs.record import payload_digest
 from gossipd.core.jobs.requests import Answer, Request, request_key
 from gossipd.core.jobs.table import JobState
 from gossipd.core.serf.ledger_exchange import SharedLedger
@@ -86,14 +87,15 @@ class Scheduler:
         self._offset_s = wall_time - now
         if not (self.job.handler.schedule and state.schedule.text and state.setup.is_active):
             self._engine.faults.clear(self)
+            self._resign(state)
             return inf
         if has_jumped and state.due.at:
             self._calm_at = now + JUMP_S
-            if state.due.member == node.name:
-                self._keeper.put(self._name, JobState(due=resignation(state.due)))
+            self._resign(state)
         if now < self._calm_at or node.is_adding_members or (now < self._joining_until and self._awaits_members()):
             return 1.0
         if not self._compare_schedules(state, wall_time):
+            self._resign(state)
             return TICK_S
         calendar = Calendar(partial(next_due, state.schedule.text), partial(last_due, state.schedule.text))
         step = self._planner.step(calendar, wall_time, now)
@@ -102,6 +104,11 @@ class Scheduler:
         if step.event and not self.job.queued:
             self._enqueue(self.job.handler, step.event)
         return min(step.pause_s, 1.0 if step.event else TICK_S)
+
+    def _resign(self, state: JobState) -> None:
+        """Let another member become the planner, if this one is."""
+        if state.due.member == self._engine.node.name:
+            self._keeper.put(self._name, JobState(due=resignation(state.due)))
 
     def _compare_schedules(self, state: JobState, wall_time: float) -> bool:
         """Report a fault if the cluster's schedule is not this member's. Return False if it cannot be followed here."""
@@ -139,12 +146,20 @@ class Scheduler:
     def _repetition(self) -> UserEvent | None:
         """Return the event for a repetition of the last run. All members give it the same attempt."""
         handler, state = self.job.handler, self._keeper.state(self._name)
-        event = self.job.last_event()
+        event = self.job.last_event() or self._last_due_event(state)
         if event is None and (state.payloads.last or state.payloads.order != state.start.order):
             return None
         if event is None or not handler.matches(event):
             event = UserEvent(handler.filters[0][1] or self._name, event.payload if event else None, 0, False)
         return replace(event, ltime=0, is_replay=False, attempt=state.start.order or state.setup.order)
+
+    def _last_due_event(self, state: JobState) -> UserEvent | None:
+        """Return the event of the last due time if the last run was for that. A new member has no record of it."""
+        try:
+            event = due_event(self._name, last_due(state.schedule.text, self._engine.wall(self._engine.clock())))
+        except ValueError:  # The job has no schedule that this member can follow.
+            return None
+        return event if payload_digest(event) == state.payloads.last else None
 
 
 def _next_times(schedule: str, after: float) -> list[float]:

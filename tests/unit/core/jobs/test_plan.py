@@ -22,8 +22,8 @@ from gossipd.core.jobs.plan import (
     resignation,
 )
 from gossipd.core.jobs.record import job_digest
-from gossipd.core.jobs.states import GRACE_S
 from gossipd.core.jobs.table import SAME_TIME_S, Due, JobState, JobTable, Result, Setup, Start
+from gossipd.model.health.jobs import GRACE_S
 
 GAP_S = 300
 AT = 1_800_000_000

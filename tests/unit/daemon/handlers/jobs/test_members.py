@@ -8,10 +8,11 @@ import trio
 from gossipd.core.commands import AddSilence
 from gossipd.core.jobs import table as job_table
 from gossipd.core.jobs.members import OBSERVE_S
-from gossipd.core.jobs.states import CUT_OFF_GRACE_S, GRACE_S
+from gossipd.core.jobs.states import CUT_OFF_GRACE_S
 from gossipd.core.jobs.table import JobState, Setup
 from gossipd.core.serf.shared_log import ROWS_AT_ONCE, ROWS_PER_S
 from gossipd.daemon.handlers.jobs.keeper import AUTHOR_AWAY_S
+from gossipd.model.health.jobs import GRACE_S
 from gossipd.model.members.stops import StopKind
 from tests.support.job_cluster import EPOCH, MAIL, job, job_cluster, scheduled
 from tests.support.virtual import in_virtual_time

@@ -137,6 +137,51 @@ async def test_a_payload_that_is_sent_anew_during_the_run_of_another_follows_it(
         assert payloads(cluster) == [failed, running, failed]
 
 
+@pytest.mark.parametrize(("status", "repetitions"), [(0, 1), (1, 2)])
+@in_virtual_time
+async def test_of_two_waiting_attempts_the_second_runs_only_if_the_first_has_failed(tmp_path, status, repetitions):
+    async with job_cluster(tmp_path, size=2) as cluster:
+        failed = await cluster.night(1, wait_s=3)
+        running = await cluster.night(run_s=10, wait_s=3)
+        cluster.scripts["backup"] = Script(1, status)
+        for _ in range(2):
+            await cluster.send(2, failed)
+        await trio.sleep(15)
+        assert payloads(cluster) == [failed, running, *[failed] * repetitions]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("status", "repetitions"), [(0, 0), (1, 1)])
+@in_virtual_time
+async def test_an_overtaken_run_can_be_repeated_only_if_it_has_failed(tmp_path, status, repetitions):
+    async with job_cluster(tmp_path, size=3) as cluster:
+        await cluster.stop(1, StopKind.REBOOT)
+        await trio.sleep(10)
+        overtaken = await cluster.night(status, run_s=60, wait_s=10)
+        cluster.boot(1)
+        await trio.sleep(30)
+        later = await cluster.night(wait_s=30)
+        await cluster.send(3, overtaken)
+        await trio.sleep(5)
+        assert runners(cluster)[:2] == ["n2", "n1"]
+        assert payloads(cluster) == [overtaken, later, *[overtaken] * repetitions]
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_waiting_attempt_survives_a_restart(tmp_path):
+    async with job_cluster(tmp_path, candidates=1, size=2) as cluster:
+        failed = await cluster.night(1, wait_s=3)
+        running = await cluster.night(run_s=20, wait_s=3)
+        for payload in failed, b"next":
+            await cluster.send(2, payload)
+        await trio.sleep(3)
+        await cluster.stop(1, StopKind.DAEMON)
+        cluster.boot(1)
+        await trio.sleep(60)
+        assert payloads(cluster) == [failed, running, failed, b"next"]
+
+
 @pytest.mark.slow
 @in_virtual_time
 async def test_a_payload_can_be_sent_anew_after_the_reboot_that_has_cut_its_run_short(tmp_path):

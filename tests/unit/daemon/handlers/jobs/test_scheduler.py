@@ -10,11 +10,12 @@ import pytest
 import trio
 
 from gossipd.core.jobs.plan import PLANNER_AWAY_S, RUNNER_AWAY_S, TURN_S, TURNS_MAX, Planner
-from gossipd.core.jobs.states import GRACE_S
+from gossipd.core.jobs.states import EXCUSE_MAX_S
 from gossipd.core.jobs.table import JobState
 from gossipd.daemon.handlers.jobs.keeper import AUTHOR_AWAY_S
 from gossipd.daemon.handlers.jobs.scheduler import COMPARED_TIMES, DIFFERENCE_S, JOINING_S, JUMP_S, PAUSE_S, TICK_S
 from gossipd.daemon.handlers.launch.process import ProcessResult
+from gossipd.model.health.jobs import GRACE_S
 from gossipd.model.members.shutdowns import Shutdown, ShutdownState
 from gossipd.model.members.stops import StopKind
 from tests.support.job_cluster import EPOCH, MAIL, job, job_cluster, scheduled
@@ -295,6 +296,21 @@ async def test_a_dismissed_miss_is_reported_again_at_the_next_due_time(tmp_path)
         assert "has not started at its due time" in cluster.subjects()[2]
 
 
+@in_virtual_time
+async def test_a_dismissed_miss_of_a_friday_does_not_hide_that_of_the_tuesday(tmp_path):
+    async with job_cluster(tmp_path, scheduled("1 8 * * 1-5 UTC"), candidates=1, size=2) as cluster:
+        cluster.stop_schedulers(1)
+        await trio.sleep_until(300)
+        skip_to(3 * DAY_S + 3600)
+        await trio.sleep(GRACE_S + 30)
+        assert await cluster.dismiss(2) == ["backup"]
+        skip_to(3 * DAY_S + EXCUSE_MAX_S)
+        await trio.sleep(60 + GRACE_S - 1)
+        assert cluster.states() == {"dismissed"}
+        await trio.sleep(30)
+        assert cluster.states() == {"missed"}
+
+
 @pytest.mark.parametrize("split_s", sized([145, 200], [60, 130, 145, 150, 160, 200, 400]))
 @in_virtual_time
 async def test_observers_that_are_cut_off_report_no_miss_even_just_after_the_split(tmp_path, split_s):
@@ -377,6 +393,33 @@ async def test_a_member_that_cannot_follow_the_schedule_starts_nothing_and_is_a_
         skip_to(30 + DIFFERENCE_S)
         await trio.sleep(2 * TICK_S)
         assert not starts(cluster) and "Nowhere/Town" in faults(cluster, 1)[0]
+
+
+@pytest.mark.parametrize("is_edited", [False, True])
+@in_virtual_time
+async def test_a_new_member_follows_the_schedule_of_the_cluster(tmp_path, is_edited):
+    wanted = scheduled("3 8 * * * UTC")
+    async with job_cluster(tmp_path, scheduled() if is_edited else wanted, size=2) as cluster:
+        for number in 1, 2:
+            cluster.reload(number, MAIL, wanted)
+        await trio.sleep(5)
+        cluster.handlers[3] = (MAIL, scheduled("3 8 * * * Europe/Berlin"))
+        cluster.boot(3)
+        await trio.sleep(DIFFERENCE_S + 30)
+        assert starts(cluster) == [180]
+        assert [bool(faults(cluster, number)) for number in (1, 2, 3)] == [False, False, True]
+
+
+@in_virtual_time
+async def test_a_planner_that_loses_its_schedule_leaves_the_plan_to_another_member(tmp_path):
+    async with job_cluster(tmp_path, scheduled("0 9 * * * UTC"), size=2) as cluster:
+        cluster.reload(int(state_on(cluster, 1).due.member[1:]), MAIL, job())
+        await trio.sleep(30)
+        await cluster.kill(1, 2)
+        cluster.step_clocks(3400)  # No countdown runs while all members are off.
+        cluster.boot(1, 2)
+        await trio.sleep_until(200 + TURN_S + 1)
+        assert due_times(cluster) == [3600]
 
 
 @in_virtual_time
@@ -534,3 +577,27 @@ async def test_a_member_that_was_away_leaves_a_repetition_to_one_that_has_the_pa
         await cluster.run_job(3)
         await trio.sleep(1)
         assert due_times(cluster) == [60, 60]
+
+
+@in_virtual_time
+async def test_a_member_that_replaces_the_others_can_repeat_the_last_due_time(tmp_path):
+    async with job_cluster(tmp_path, DAILY, candidates=1, size=2) as cluster:
+        await trio.sleep_until(80)
+        await cluster.stop(1, StopKind.NONE)
+        cluster.reload(2, MAIL, DAILY)
+        await trio.sleep(10)
+        assert await cluster.run_job(2) == ("n2", True)
+        await trio.sleep(1)
+        assert due_times(cluster) == [60, 60]
+
+
+@in_virtual_time
+async def test_a_job_without_members_is_removed_only_by_its_name(tmp_path):
+    async with job_cluster(tmp_path, scheduled("10 8 * * * UTC"), size=3) as cluster:
+        await cluster.kill(1, 2)
+        await trio.sleep(400)
+        assert (await cluster.dismiss(3, ""), cluster.states()) == ([], {"no member"})
+        await trio.sleep_until(700)
+        cluster.boot(1)
+        await trio.sleep(JOINING_S + 10)
+        assert due_times(cluster) == [600]
