@@ -83,7 +83,7 @@ class TroubleCause(StrEnum):
             common_reason="running, but not responding at their advertised addresses",
         ),
     )
-    ALERT = "alert", Traits(is_harmless=True, is_shared=False, has_private_advice=True)
+    ALERT = "alert", Traits(is_local_fault=True, has_private_advice=True)
     CHECK = "check", Traits(is_local_fault=True, concerns_service=True, has_private_advice=True)
     CLOCK = (
         "clock",
@@ -187,6 +187,9 @@ class Trouble:
     place: str = ""  # The place of the affected instance, if it is in a list.
     job: str = ""  # The job to which the trouble belongs. Its member is then only where that last ran.
     job_state: str = ""  # The `JobStatus` of that job, if the job table has it.
+    check: str = ""  # The name of the [[check]] or of the certificate's check that has found the trouble.
+    check_state: str = ""  # Its `CheckState`.
+    verdicts: tuple[str, ...] = ()  # What alerts follow instead of the cause (see core/verdicts/).
     is_planned: bool = False  # The trouble is an outage that only drains and leaves have caused.
     unchecked: bool = False  # It is an outage in which the service may well work, but nothing checks it any more.
     # This is set if the reason or the advice may have a secret. Only this machine's administrators then see them,

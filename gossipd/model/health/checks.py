@@ -1,0 +1,56 @@
+"""The words for a `[[check]]` or a certificate, and the record of its last result."""
+
+from __future__ import annotations
+
+import re
+from enum import StrEnum
+from typing import NamedTuple
+from zlib import crc32
+
+from gossipd.base.text import to_bytes
+
+CERTIFICATE = "certificate:"
+"""With the name of a service, this is the name of the check of its certificate."""
+
+# A digit that follows a letter or a slash is part of a name, as in sda1, /data/2 or worker@3.
+_NUMBER = r"(?<![^\s(\[<>=:,;~])[-+]?\d+(?:[-.,:/T]\d+)*(?:[A-Za-z%µ]+\d*)*(?:/s)?(?![\w@/-]|\.\w)"
+_NUMBER_AND_UNIT = re.compile(rf"{_NUMBER}(?: [A-Za-z]+(?![\w@/-]|\.\w))?")
+_WORD = re.compile(r"[^\s()\[\]<>=:,;'\"]+")
+
+
+class CheckState(StrEnum):
+    """The values of `state` in docs/json.md."""
+
+    NOT_RUN = "not run"
+    OK = "ok"
+    WARNING = "warning"
+    CRITICAL = "critical"
+    UNKNOWN = "unknown"  # The command has given no verdict.
+
+
+class CheckReport(NamedTuple):
+    """The last result of a check. The times are in Unix seconds, and 0 stands for none."""
+
+    name: str
+    state: CheckState = CheckState.NOT_RUN
+    text: str = ""  # What may leave the machine: the status lines, or else how the command has ended.
+    last_run: float = 0.0
+    is_trouble: bool = False  # A failure becomes one only once further runs have confirmed it.
+    expires: float = 0.0  # The end of a certificate.
+    output: str = ""  # Only this machine's administrators may see this.
+
+
+def describe_check(name: str) -> str:
+    """Return "check disks" or "the certificate of web"."""
+    return f"the certificate of {name.removeprefix(CERTIFICATE)}" if name.startswith(CERTIFICATE) else f"check {name}"
+
+
+def silence_alias(name: str) -> str:
+    """Return what a silence for this check has as its service. No service has such a name, and it always fits."""
+    return f"#{crc32(to_bytes(name)):08x}"
+
+
+def words_of(text: str) -> frozenset[str]:
+    """Return the words of a status line that say what is wrong. Numbers and their units only say how much."""
+    words = (word.rstrip(".!?") for word in _WORD.findall(_NUMBER_AND_UNIT.sub(" ", text)))
+    return frozenset(word for word in words if word.strip("-"))
