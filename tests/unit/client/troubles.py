@@ -33,7 +33,14 @@ def trouble_record(cause, members=(), ago_s=0, reason="", advice=(), *, plural="
         "Place": "",
         "Job": "",
         "Unchecked": False,
+        "Check": "",
+        "CheckState": "",
     }
+
+
+def check_trouble(name="disks", state="critical", text="/var 97% full", member="beta", ago_s=0):
+    record = trouble_record("check", [member], ago_s, f"check {name} is {state}: {text}")
+    return record | {"Check": name, "CheckState": state}
 
 
 def outages(count):

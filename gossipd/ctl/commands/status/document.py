@@ -42,6 +42,8 @@ def trouble_json(trouble: Trouble) -> dict[str, object]:
         "planned": trouble.planned,
         "unchecked": trouble.unchecked,
         "job": trouble.job,
+        "check": trouble.check,
+        "check_state": trouble.check_state,
     }
 
 

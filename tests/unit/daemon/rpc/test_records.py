@@ -38,6 +38,8 @@ from gossipd.model.health.troubles import Trouble
                 "AdviceMember": "a",
                 "AdviceParts": [{"Command": False, "Text": "run:"}, {"Command": True, "Text": "ls"}],
                 "Cause": "unknown",
+                "Check": "",
+                "CheckState": "",
                 "Job": "",
                 "Members": ("a",),
                 "Place": "",

@@ -96,6 +96,8 @@ def test_the_status_as_json_has_the_values_of_the_daemon(ctl, daemon):
         "advice": "on web2, run: systemctl start gossipd",
         "planned": False,
         "unchecked": False,
+        "check": "",
+        "check_state": "",
         "job": "",
     }
     assert groups[0] == {
