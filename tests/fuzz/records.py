@@ -1,4 +1,4 @@
-"""Fuzzes the JSON records that peers send: ledgers of alerts, records, rows and requests of jobs, and command lists."""
+"""Fuzzes the JSON records that peers send: ledgers, verdicts, records, rows and requests of jobs, and command lists."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from gossipd.core.alerting.incidents import Fact, Incident, Reported
 from gossipd.core.alerting.ledger import Ledger
 from gossipd.core.alerting.ledger_format import encode_ledger
 from gossipd.core.alerting.topics import Topic
+from gossipd.core.checks.table import VerdictTable
 from gossipd.core.events import UserEvent
 from gossipd.core.jobs.record import JobRecord, job_digest
 from gossipd.core.jobs.requests import Request, unsuccessful
@@ -36,6 +37,8 @@ SAMPLES = (
         "x", JobState(_STATE.setup, schedule=Schedule(1, "a", "* * * * * UTC"), payloads=Payloads(2, "a", 1, "b"))
     ),
     Request(UserEvent("x", b"ab", 7, False, attempt=2), True).encode(),
+    b'["b", "disks/0a1b2c3d", "critical", "/var 97% full", 5, 1800000000, 3]',
+    b'["a", "alerts:mail-1/failed", "warning", "handler 1 (trouble) has failed", 5, 1800000000, 3]',
     b'[["0123456789abcdef", "ann", 5, "sleep 9"]]',
 )
 
@@ -82,6 +85,10 @@ class PeerRecords:
         Ledger().merge(ledger.encode())
         JobRecord().merge(record.encode())
         table.rows(1.0)
+        verdicts = VerdictTable("a")
+        verdicts.merge_rows([data], 0.0)
+        _verify([(*one[:4], rfc3339(1.8e9 + one.since)) for one in verdicts])
+        verdicts.rows(bool, 1.0)
 
 
 def _verify(value) -> None:

@@ -82,6 +82,8 @@ class Process(Daemon):
 class JobCluster:
     """`handlers` has the handlers of each member by its number, which are used from its next start."""
 
+    process_type = Process
+
     def __init__(self, nursery, path, handlers, skews, seed):
         self.network = MemoryNetwork(refuses=False)
         self.path = path
@@ -96,7 +98,7 @@ class JobCluster:
 
     def boot(self, *numbers):
         for number in numbers:
-            self.live[number] = Process(self, number)
+            self.live[number] = self.process_type(self, number)
             self.processes.append(self.live[number])
             self._nursery.start_soon(self.live[number].run)
 
@@ -189,7 +191,7 @@ class JobCluster:
 
 
 @asynccontextmanager
-async def job_cluster(path, *jobs, candidates=2, size=4, updates=False, skews=None, seed=1):
+async def job_cluster(path, *jobs, candidates=2, size=4, updates=False, skews=None, seed=1, kind=JobCluster):
     """Run a cluster in which the first members have the jobs, by default `job()`, and all send alerts."""
     mail = replace(MAIL, updates=updates)
     handlers = {number: (mail, *((jobs or [job()]) if number <= candidates else ())) for number in range(1, size + 1)}
@@ -201,7 +203,7 @@ async def job_cluster(path, *jobs, candidates=2, size=4, updates=False, skews=No
         patch.object(record_file, "in_thread", call_without_thread),
     ):
         async with trio.open_nursery() as nursery:
-            cluster = JobCluster(nursery, path, handlers, skews or {}, seed)
+            cluster = kind(nursery, path, handlers, skews or {}, seed)
             cluster.boot(*handlers)
             await trio.sleep(25)
             yield cluster

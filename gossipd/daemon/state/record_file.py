@@ -1,4 +1,4 @@
-"""Keeps the ledger of a `trouble` handler, the record of a job, the job table or the handlers' notes in a file."""
+"""Keeps a record in a file, such as the ledger of a `trouble` handler, the job table or the failures of checks."""
 
 from __future__ import annotations
 

@@ -12,9 +12,13 @@ from gossipd.base.text import to_bytes
 CERTIFICATE = "certificate:"
 """With the name of a service, this is the name of the check of its certificate."""
 
-# A digit that follows a letter or a slash is part of a name, as in sda1, /data/2 or worker@3.
-_NUMBER = r"(?<![^\s(\[<>=:,;~])[-+]?\d+(?:[-.,:/T]\d+)*(?:[A-Za-z%µ]+\d*)*(?:/s)?(?![\w@/-]|\.\w)"
-_NUMBER_AND_UNIT = re.compile(rf"{_NUMBER}(?: [A-Za-z]+(?![\w@/-]|\.\w))?")
+ALERTS = "alerts:"
+"""With the key of a `trouble` handler, this is the subject of a verdict about its path. It is no check."""
+
+# Digits after a letter or a slash are part of a name, as in sda1, /data/2 or worker@3, and so is an IP address.
+_DIGITS = r"(?<![^\s(\[<>=:,;~$])[-+]?\d++(?:\.\d++)?+(?:(?:[-,:/T]|e[-+])\d++(?:\.\d++)?+)*+"
+_END = r"(?![\w@/-]|\.\w)"
+_NUMBER = re.compile(rf"{_DIGITS}(?: [A-Za-z]++{_END}|(?:[A-Za-z%°µ]++\d*+(?:\.\d++)?+)*+(?:/s)?{_END})")
 _WORD = re.compile(r"[^\s()\[\]<>=:,;'\"]+")
 
 
@@ -26,6 +30,10 @@ class CheckState(StrEnum):
     WARNING = "warning"
     CRITICAL = "critical"
     UNKNOWN = "unknown"  # The command has given no verdict.
+    REMOVED = "removed"  # Only the end of a failure has this state.
+
+
+FAILING = (CheckState.WARNING, CheckState.CRITICAL, CheckState.UNKNOWN)
 
 
 class CheckReport(NamedTuple):
@@ -52,5 +60,5 @@ def silence_alias(name: str) -> str:
 
 def words_of(text: str) -> frozenset[str]:
     """Return the words of a status line that say what is wrong. Numbers and their units only say how much."""
-    words = (word.rstrip(".!?") for word in _WORD.findall(_NUMBER_AND_UNIT.sub(" ", text)))
+    words = (word.rstrip(".!?") for word in _WORD.findall(_NUMBER.sub(" ", text)))
     return frozenset(word for word in words if word.strip("-"))

@@ -50,6 +50,7 @@ class Run:
     stdin: bytes
     start: float
     end: float | None = None  # This stays None if the run is cancelled.
+    status: int = 0
 
 
 class FakeLauncher(Launcher):
@@ -69,7 +70,7 @@ class FakeLauncher(Launcher):
 
     async def start(self, handler, variables, stdin, token=b"", claim=None):
         script = self.scripts.get(handler.script, Script())
-        run = Run(handler.script, variables, stdin, trio.current_time())
+        run = Run(handler.script, variables, stdin, trio.current_time(), status=script.status)
         self.runs.append(run)
 
         async def finish(timeout_s, on_near_timeout):

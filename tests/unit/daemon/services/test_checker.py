@@ -21,6 +21,7 @@ from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.tags import encode_tags
+from gossipd.daemon.checks.certificates import Certificates
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.lifecycle import Lifecycle
 from gossipd.daemon.services import catalog, units
@@ -74,7 +75,7 @@ async def a_machine(*services, status=200, error=0, address=ADDRESS, launcher=No
     machine.status, machine.error = status, error
     engine = machine.engine
     async with open_tasks(engine.guard) as tasks:
-        machine.checker = checker = Checker(engine, machine.connect, launcher, tasks)
+        machine.checker = checker = Checker(engine, machine.connect, launcher, Certificates(engine.verdicts), tasks)
         current = catalog.CurrentCatalog(engine)
         machine.service_troubles = ServiceTroubles(engine, current, FakeReadiness(), checker.explanations)
         engine.start()

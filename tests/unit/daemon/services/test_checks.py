@@ -10,12 +10,12 @@ import pytest
 import trio
 
 from gossipd.config.services import Service
+from gossipd.daemon.checks.command import RESULT_GRACE_S
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.net.sockets import connect_tcp
 from gossipd.daemon.services.checks import (
     DETAIL_LENGTH_MAX,
-    RESULT_GRACE_S,
     CannotCheck,
     CheckResult,
     check_command,

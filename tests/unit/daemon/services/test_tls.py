@@ -114,3 +114,10 @@ async def test_a_server_without_tls_fails():
     assert result == CheckResult("tls", f"{REQUEST}: the response is not TLS")
     assert (await check_port(shop(False), "10.0.0.2", Server().connect)).reason == "tls"
     assert (await check_port(shop(False, 0.01), "10.0.0.2", Server(then="hang").connect)).reason == "timeout"
+
+
+@in_real_time
+async def test_a_check_reports_the_lifetime_of_a_certificate_only_if_it_is_verified(check, ca):
+    result = await check(str(ca), days=2)
+    assert (result.reason, result.validity.end - result.validity.start) == ("", 12 * 86400)
+    assert (await check(False)).validity is None

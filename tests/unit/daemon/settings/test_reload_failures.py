@@ -41,6 +41,7 @@ def a_reloader(read, tasks=None, engine=None, tags=dict, confirm=trio.lowlevel.c
     backend = a_backend(engine)
     settings = Settings(Config(), tags)
     reloader = Reloader(
+        run_checks=list,
         update_checks=list,
         settings=settings,
         read=read,
@@ -287,6 +288,7 @@ async def test_a_reload_disturbs_only_the_subsystems_whose_settings_have_changed
         dispatcher=SimpleNamespace(
             run_members_handlers=lambda: updates.append("members"), confirm_handlers=confirm_handlers
         ),
+        run_checks=list,
         update_checks=lambda: updates.append("checks") or [],
         set_permissions=lambda permissions, config: updates.append("permissions"),
         tasks=None,

@@ -1,0 +1,92 @@
+"""Broadcasts this node's verdicts (core/checks/table.py). Every push/pull has all of them, which repairs losses.
+
+They travel in Serf's ping query, under the extra key "Log", as the entries of shared_log.py do. Members run their
+checks at the same moment, so a common fault would fill the queue that users' queries need too. The senders therefore
+spread out, and all of them together keep to one rate.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from math import inf
+
+from gossipd.core.checks.table import KEPT_S, Verdict, VerdictTable
+from gossipd.core.commands import StartQuery
+from gossipd.core.effects import Effect
+from gossipd.core.serf.messages import PING, QueryMessage
+from gossipd.core.serf.queries.sender import Queries
+from gossipd.core.serf.shared import Component, SharedState
+from gossipd.core.timers import TokenBucket
+from gossipd.errors import CommandError
+from gossipd.model.health.checks import CheckState
+
+VERDICTS = b"verdicts "
+MESSAGE_BYTES_MAX = 600  # Further rows are added to a broadcast only up to this size, so that it fits a query.
+MESSAGES_PER_S = 2.0
+MESSAGES_AT_ONCE = 100
+SPREAD_PER_MEMBER_S = 0.05
+SPREAD_MAX_S = 20.0
+PAUSE_S = 5.0  # A check that flaps causes no more broadcasts than one in this time.
+REPEAT_S = KEPT_S / 4  # Push/pulls alone would not do where most members are Serf's agents.
+
+
+class VerdictGossip(Component):
+    def __init__(self, shared: SharedState, queries: Queries) -> None:
+        super().__init__(shared)
+        self.table = VerdictTable(self._local_name)
+        self._queries = queries
+        self._rate = TokenBucket(MESSAGES_PER_S, MESSAGES_AT_ONCE)
+        self._sent_at = -inf
+
+    def replace(self, subject: str, verdicts: Iterable[Verdict], end: CheckState, wall_time: float, now: float) -> None:
+        """Do what `VerdictTable.replace` does, and tell the others."""
+        self.table.replace(subject, verdicts, end, wall_time, now)
+        self._schedule(now)
+
+    def rows(self, now: float) -> list[bytes]:
+        return self.table.rows(self._table.__contains__, now)
+
+    def merge_rows(self, rows: Iterable[bytes], now: float) -> None:
+        self.table.merge_rows(rows, now)
+        self._schedule(now)
+
+    def on_broadcast(self, query: QueryMessage, now: float) -> None:
+        if query.source_node != self._local_name:
+            self._rate.take(now)
+            self.merge_rows(query.log.removeprefix(VERDICTS).split(b"\n"), now)
+
+    def _schedule(self, now: float) -> None:
+        if self.table.unsent and not self._timers.is_set(self._send):
+            spread_s = min(SPREAD_PER_MEMBER_S * self._memberlist.up_count(), SPREAD_MAX_S)
+            self._timers.set(max(now, self._sent_at + PAUSE_S) + self._rng.uniform(0, spread_s), self._send)
+        if self.table:
+            self._timers.set_if_idle(now + REPEAT_S, self._repeat)
+
+    def _repeat(self, now: float, out: list[Effect]) -> None:
+        self.table.expire(now)
+        self.table.unsent |= dict.fromkeys(one.id for one in self.table.own_failures())
+        self._schedule(now)
+
+    def _send(self, now: float, out: list[Effect]) -> None:
+        self._sent_at = now
+        while self.table.unsent and self._rate.take(now):
+            if rows := self._take_rows(now):
+                with suppress(CommandError):  # The settings may allow no query of this size.
+                    self._queries.send(StartQuery(PING), _ignore, _ignore, now, out, log=VERDICTS + b"\n".join(rows))
+        self._schedule(now)
+
+    def _take_rows(self, now: float) -> list[bytes]:
+        rows: list[bytes] = []
+        for id in [*self.table.unsent]:
+            if verdict := self.table.get(self._local_name, id):
+                row = self.table.row(verdict, now)
+                if rows and sum(map(len, [*rows, row])) > MESSAGE_BYTES_MAX:
+                    break
+                rows.append(row)
+            del self.table.unsent[id]
+        return rows
+
+
+def _ignore(answer: object, now: float, out: list[Effect]) -> None:
+    pass

@@ -1,0 +1,68 @@
+"""Knows whether the last run of a `trouble` handler has failed. That is a verdict, so that another member reports it.
+
+A machine that has lost its network fails to send alerts too, although its path is intact. A failure while this node
+misses half of the cluster therefore stays on the machine, and lasts only while the message waits.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gossipd.core.checks.failures import Failure
+from gossipd.core.serf.tags import has_once_tag
+from gossipd.daemon.engine import Engine
+from gossipd.daemon.health.faults import Fault
+from gossipd.model.health.alert_paths import AlertPath
+from gossipd.model.health.checks import ALERTS, CheckState
+
+
+class PathState:
+    def __init__(self, engine: Engine, key: str) -> None:
+        self._engine = engine
+        self._verdicts = engine.verdicts
+        self._subject = ALERTS + key
+        self._doubtful_failure = ""
+
+    @property
+    def failure(self) -> str:
+        """The reason of the trouble, or "" if there is none."""
+        return next((one.text for one in self._verdicts.of(self._subject)), self._doubtful_failure)
+
+    def move(self, key: str) -> None:
+        """Follow an edit of the handler, which is no proof of a repair."""
+        failures = self._verdicts.of(self._subject)
+        if ALERTS + key != self._subject:
+            self._verdicts.remove(self._subject)
+            self._subject = ALERTS + key
+            self._verdicts.replace(self._subject, failures)
+
+    def note_success(self) -> None:
+        self.excuse()
+        self._verdicts.replace(self._subject, [])
+
+    def note_failure(self, fault: Fault, is_test: bool) -> None:
+        node = self._engine.node
+        is_cut_off = node.isolated_since is not None or 2 * len(node.failed()) >= node.member_count()
+        if is_cut_off and not is_test and not self._verdicts.of(self._subject):
+            self._doubtful_failure = fault.reason
+            self._engine.faults.report(self, replace(fault, is_shared=False))
+        else:
+            self.excuse()
+            self._verdicts.replace(self._subject, [Failure("failed", CheckState.WARNING, fault.reason)], fault.advice)
+
+    def excuse(self) -> None:
+        """End a failure that may have been due to the network."""
+        self._doubtful_failure = ""
+        self._engine.faults.clear(self)
+
+    def among(self, once: str) -> AlertPath:
+        """Return which of the live members that can run the handler are known to fail."""
+        node = self._engine.node
+        live = (one for one in node.members() if once and one.status == "alive" and has_once_tag(one.meta, once))
+        names = {node.name, *(one.name for one in live)}
+        broken = names.intersection(
+            one.member for one in node.verdicts if one.is_failing and one.subject == self._subject
+        )
+        if self._doubtful_failure:  # Nothing shows whether the others can do better.
+            return AlertPath(once, [], sorted({node.name, *broken}))
+        return AlertPath(once, sorted(names - broken), sorted(broken))

@@ -1,0 +1,263 @@
+"""What the members show and send for checks and for broken paths, in clusters of whole daemons in virtual time."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+import trio
+
+from gossipd.core.checks import table
+from gossipd.core.commands import AddSilence
+from gossipd.core.serf import verdict_gossip
+from gossipd.errors import CommandError
+from gossipd.model.health.checks import silence_alias
+from gossipd.model.members.stops import StopKind
+from tests.support.check_cluster import CHECKS, NOTICED_S, check_cluster
+from tests.support.jsondocs import schema_problems
+from tests.support.slow import sized
+from tests.support.virtual import in_virtual_time
+from tests.unit.daemon.handlers.support import Script
+
+pytestmark = pytest.mark.slow
+
+FULL = "n2: check disks is critical: /var 97% full"
+BROKEN = "handler 1 (trouble) has failed to send an alert"
+
+
+@in_virtual_time
+async def test_a_filling_disk_is_news_when_it_warns_and_turns_critical_but_not_for_its_numbers(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        tags = cluster.live[2].engine.tags
+        cluster.print(2, "disks", "WARNING - /var 91% full | var=91", 1)
+        assert await cluster.news() == ["Trouble: n2: check disks warns: /var 91% full"]
+        cluster.print(2, "disks", "WARNING - /var 95% full", 1)
+        assert await cluster.news() == []
+        assert cluster.reasons(1) == cluster.reasons(2) == ["n2: check disks warns: /var 95% full"]
+        cluster.print(2, "disks", "CRITICAL - /var 97% full")
+        assert await cluster.news() == [f"Trouble: {FULL}"]
+        cluster.print(2, "disks")
+        assert await cluster.news() == ["All clear: check disks passes on n2"]
+        assert cluster.live[2].engine.tags == tags
+
+
+@in_virtual_time
+async def test_a_failure_lasts_without_push_pulls_and_its_end_is_dropped_in_time(tmp_path, monkeypatch):
+    monkeypatch.setattr(table, "KEPT_S", 100.0)
+    monkeypatch.setattr(verdict_gossip, "REPEAT_S", 25.0)
+    monkeypatch.setattr(verdict_gossip.VerdictGossip, "rows", lambda self, now: [])
+    async with check_cluster(tmp_path, size=2) as cluster:
+        cluster.print(2, "disks", "CRITICAL - /var 97% full")
+        await trio.sleep(400)
+        assert cluster.reasons(1) == [FULL]
+        cluster.print(2, "disks")
+        await trio.sleep(200)
+        assert not any(process.engine.node.verdicts for process in cluster.live.values())
+
+
+@pytest.mark.parametrize("updates", [False, True])
+@pytest.mark.parametrize("separator", [" ", "\nCRITICAL - failed: "])
+@in_virtual_time
+async def test_a_unit_that_stays_failed_hides_no_later_one(tmp_path, updates, separator):
+    async with check_cluster(tmp_path, updates=updates) as cluster:
+        cluster.print(2, "units", "CRITICAL - failed: a.service")
+        assert len(await cluster.news()) == 1
+        cluster.print(2, "units", f"CRITICAL - failed: a.service{separator}b.service")
+        [alert] = await cluster.news()
+        assert alert.startswith("Trouble: n2: check units is critical: failed: ")
+        assert "b.service" in alert
+        cluster.print(2, "units", "CRITICAL - failed: a.service")
+        [end] = await cluster.news()
+        assert end.startswith(f'{"Update" if updates else "All clear"}: n2 no longer reports "check units is critical')
+        assert end.endswith('b.service"; still open: n2: check units is critical: failed: a.service')
+        cluster.print(2, "units")
+        assert await cluster.news() == ["All clear: check units passes on n2"]
+
+
+@in_virtual_time
+async def test_a_single_bad_run_is_no_trouble_even_if_reloads_repeat_it(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        await trio.sleep(20)
+        cluster.print(2, "disks", "CRITICAL - load 40")
+        for _ in range(8):
+            cluster.live[2].runner.replace(CHECKS)
+            await trio.sleep(5)
+            assert cluster.reasons(2) == []
+        assert (await cluster.live[2].reports.of(""))[0][1:5:3] == ("critical", False)
+        cluster.print(2, "disks")
+        assert await cluster.news() == []
+
+
+@in_virtual_time
+async def test_a_rare_check_is_confirmed_within_a_minute_and_then_keeps_its_interval(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        process = cluster.live[2]
+        cluster.checks[2] = [replace(CHECKS[0], interval_s=86400.0)]
+        cluster.print(2, "disks", "CRITICAL - /var 97% full")
+        process.launcher.runs.clear()
+        process.runner.replace(cluster.checks[2])
+        assert await cluster.news(900) == [f"Trouble: {FULL}"]
+        assert sum("df" in run.script for run in process.launcher.runs) <= 3
+
+
+@in_virtual_time
+async def test_a_check_that_hangs_is_news_and_ends_no_failure(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        cluster.print(2, "disks", "CRITICAL - /var 97% full")
+        await cluster.news()
+        cluster.print(2, "disks", duration_s=999)
+        [alert] = await cluster.news()
+        assert alert.startswith("Trouble: n2: check disks fails: no result within 30s")
+        assert FULL in cluster.reasons(1)
+
+
+@in_virtual_time
+async def test_a_check_that_fails_on_many_members_is_one_alert(tmp_path):
+    size = sized(12, 50)
+    async with check_cluster(tmp_path, size=size) as cluster:
+        for process in cluster.live.values():
+            process.dispatcher.replace([replace(cluster.handlers[1][0], after_s=30.0)])
+        for number in cluster.live:
+            cluster.print(number, "disks", f"CRITICAL - /var {number}% full")
+        assert await cluster.news() == [f"Trouble: n1, n2, n3 and {size - 3} more: check disks is critical"]
+        assert {len(cluster.reasons(number)) for number in cluster.live} == {size}
+        for number in cluster.live:
+            cluster.print(number, "disks")
+        assert await cluster.news() == [f"All clear: check disks passes on n1, n2, n3 and {size - 3} more"]
+
+
+@in_virtual_time
+async def test_reboots_during_a_failure_are_no_news_even_if_the_first_run_is_slow(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        cluster.print(2, "disks", "CRITICAL - /var 97% full", duration_s=28)
+        assert await cluster.news(200) == [f"Trouble: {FULL}"]
+        for number in 1, 2, 3:
+            await cluster.stop(number, StopKind.REBOOT)
+        await trio.sleep(20)
+        cluster.boot(1, 2, 3)
+        assert await cluster.news(10) == []
+        assert cluster.reasons(1) == cluster.reasons(3) == [FULL]
+        assert await cluster.news(900) == []
+        cluster.live[2].runner.replace([])
+        assert await cluster.news() == [f'All clear: n2 no longer reports "{FULL[4:]}"']
+
+
+@in_virtual_time
+async def test_a_reinstalled_member_ends_the_failures_of_its_predecessor(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        cluster.print(2, "disks", "CRITICAL - /var 97% full")
+        await cluster.news()
+        await cluster.stop(2, StopKind.REBOOT)
+        cluster.erase(2)
+        cluster.print(2, "disks")
+        cluster.boot(2)
+        assert await cluster.news(90) == [f'All clear: n2 no longer reports "{FULL[4:]}"']
+        assert cluster.reasons(1) == []
+
+
+@in_virtual_time
+async def test_a_silence_for_a_check_covers_no_other_and_one_for_a_service_no_check(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        for service in silence_alias("disks"), "units":
+            await cluster.live[1].engine.run_command(AddSilence(length_s=300.0, reason="work", service=service))
+        cluster.print(2, "disks", "CRITICAL - /var 97% full")
+        cluster.print(2, "units", "CRITICAL - a.service")
+        assert await cluster.news() == ["Trouble: n2: check units is critical: a.service"]
+        [later] = await cluster.news()
+        assert later.startswith(f"Trouble: {FULL}")
+
+
+@in_virtual_time
+async def test_only_status_lines_leave_the_machine(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        cluster.print(2, "disks", "login with hunter2 failed", errors="CRITICAL: hunter2 is wrong")
+        cluster.print(2, "units", "CRITICAL - no answer from pg://me:hunter2@db/x\nhunter2 | hunter2")
+        await trio.sleep(NOTICED_S)
+        [mail] = cluster.delivered()
+        assert not list(schema_problems(mail, "ALERT"))
+        assert cluster.reasons(1) == [
+            "n2: check disks is critical: its command failed with status 2",
+            "n2: check units is critical: no answer from pg://db/x",
+        ]
+        remote = await cluster.live[1].reports.of("n2")
+        own = await cluster.live[2].reports.of("")
+        assert [one[:3] for one in remote] == [one[:3] for one in own]
+        assert all("hunter2" in one.output for one in own)
+        assert "hunter2" not in json.dumps([mail, remote]) + (tmp_path / "n2/snapshot.checks").read_text()
+
+
+@in_virtual_time
+async def test_the_checks_of_a_member_that_cannot_be_asked_are_an_error(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        cluster.live[2].engine.node.ledger_exchange.responders.clear()
+        await cluster.kill(3)
+        for name, error in ("n2", "without checks"), ("n3", "does not respond"), ("n4", "no member"):
+            with pytest.raises(CommandError, match=error):
+                await cluster.live[1].reports.of(name)
+        await trio.sleep(60)
+        with pytest.raises(CommandError, match="not alive"):
+            await cluster.live[1].reports.of("n3")
+
+
+@in_virtual_time
+async def test_another_member_reports_a_broken_path_until_a_run_succeeds_even_across_a_restart(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        cluster.scripts_of[1]["mail"] = Script(0.1, 75, b"bad password hunter2")
+        await cluster.live[1].dispatcher.alerters.test()
+        await trio.sleep(60)
+        [mail] = cluster.delivered()
+        assert (mail["summary"], mail["groups"][0]["cause"]) == (f"Trouble: n1: {BROKEN}", "alert")
+        assert "hunter2" not in json.dumps(mail)
+        [own] = cluster.live[1].backend.health.troubles()
+        assert "hunter2" in own.advice
+        assert "hunter2" not in own.without_secrets(()).advice
+        await cluster.stop(1, StopKind.REBOOT)
+        cluster.boot(1)
+        assert await cluster.news(900) == []
+        for number, process in cluster.live.items():
+            assert cluster.reasons(number) == [f"n1: {BROKEN}"]
+            assert process.dispatcher.alerters.paths() == [("mail", ["n2", "n3"], ["n1"])]
+        cluster.scripts_of[1]["mail"] = Script(0.1)
+        await cluster.live[1].dispatcher.alerters.test()
+        assert (await cluster.news())[2:] == ["All clear: alerts can be sent again from n1"]
+
+
+@in_virtual_time
+async def test_one_failed_test_shows_that_no_member_can_send(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        for number in cluster.live:
+            cluster.scripts_of[number]["mail"] = Script(0.1, 75)
+        await cluster.live[1].dispatcher.alerters.test()
+        await trio.sleep(120)
+        for process in cluster.live.values():
+            assert process.dispatcher.alerters.paths() == [("mail", [], ["n1", "n2", "n3"])]
+
+
+@in_virtual_time
+async def test_a_member_that_could_not_send_only_while_it_was_cut_off_has_no_broken_path(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        cluster.split(1)
+        cluster.scripts_of[1]["mail"] = Script(0.1, 75)
+        assert len(await cluster.news(120)) == 1
+        assert cluster.live[1].dispatcher.alerters.paths() == [("mail", [], ["n1"])]
+        cluster.split()
+        cluster.scripts_of[1]["mail"] = Script(0.1)
+        [end] = await cluster.news(300)
+        assert end.startswith("All clear: n1 ")
+        assert cluster.live[1].backend.health.troubles() == []
+
+
+@in_virtual_time
+async def test_an_edit_keeps_the_failure_of_a_handler_and_its_removal_ends_it(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        mail = replace(cluster.handlers[1][0], once="")
+        cluster.reload(1, mail)
+        cluster.scripts_of[1]["mail"] = Script(0.1, 75)
+        await cluster.live[1].dispatcher.alerters.test()
+        cluster.reload(1, replace(mail, script="post"))
+        await trio.sleep(20)
+        assert cluster.reasons(2) == [f"n1: {BROKEN}"]
+        cluster.reload(1)
+        await trio.sleep(20)
+        assert cluster.reasons(2) == []
