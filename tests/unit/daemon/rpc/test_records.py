@@ -57,8 +57,8 @@ from gossipd.model.health.troubles import Trouble
 )
 def test_every_field_is_sent_under_its_key_in_a_fixed_order(value, expected):
     assert list(struct(value).items()) == list(expected.items())
-    # The first of these replaces the advice if needed, and the records of the jobs have the second.
-    sent = [field for field in fields(value) if field.name not in ("public_advice", "job_state")]
+    # The first of these replaces the advice if needed, the jobs' records have the second, and only alerts the third.
+    sent = [field for field in fields(value) if field.name not in ("public_advice", "job_state", "verdicts")]
     assert len(sent) == len(expected.keys() - {"Advice"})  # That key repeats AdviceParts as text.
 
 
