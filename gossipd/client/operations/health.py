@@ -77,8 +77,15 @@ class HealthReport(NamedTuple):
     def without_secondhand(self) -> HealthReport:
         """Return the report without the troubles that concern only members which the daemon has never seen alive."""
         names = set(self.health.secondhand)
+        return self._without(lambda trouble: concerns_only(trouble, names))
+
+    def without_checks(self) -> HealthReport:
+        """Return the report without the troubles of a [[check]] or a certificate, which affect no traffic."""
+        return self._without(lambda trouble: bool(trouble.check))
+
+    def _without(self, is_left_out: Callable[[Trouble], bool]) -> HealthReport:
         health = copy(self.health)
-        health.troubles = [one for one in health.troubles if not concerns_only(one, names)]
+        health.troubles = [one for one in health.troubles if not is_left_out(one)]
         return self._replace(health=health)
 
 

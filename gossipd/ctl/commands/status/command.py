@@ -28,6 +28,7 @@ NAGIOS_TEST_EXTRA_S = 3.0  # This is added to that default for the tests, which 
 SHELL_ROWS = 2  # The rows of a terminal that are left for the command line and the next prompt.
 NO_RESPONSE = "gossipd to respond"  # This completes "waiting for" as long as there is no report.
 OLD_TROUBLES = "this node has joined; not waiting for the members that were gone before it met them"
+CHECK_TROUBLES = "not waiting for the troubles of checks and certificates"
 UNTESTED = "the tests of the other members did not finish in time; allow more with --timeout"
 
 
@@ -65,7 +66,11 @@ class _Wait:
         self._goal = NO_RESPONSE
 
     def decisive(self, report: HealthReport) -> HealthReport:
-        """Return the part of a report that decides the exit status. A new machine is not to blame for old failures."""
+        """Return the part of a report that is worth waiting for.
+
+        A full disk does not go away by waiting, and a new machine is not to blame for old failures.
+        """
+        report = report.without_checks() if self.wait_s else report
         return report.without_secondhand() if self._sets_up_machine else report
 
     def run(
@@ -126,8 +131,10 @@ def _report_to_user(arguments: Arguments, wait: _Wait) -> int:
         _print_status(with_members(report, wait.connect, timeout_s), arguments)
     decisive = wait.decisive(report)
     if decisive.is_well:
-        if report.has_trouble:
+        if report.without_checks().has_trouble:
             warn(OLD_TROUBLES)
+        if any(trouble.check for trouble in report.troubles):
+            warn(CHECK_TROUBLES)
         return Exit.OK
     wait.warn_of_timeout()
     if not decisive.has_trouble:
@@ -150,7 +157,7 @@ def _report_to_nagios(arguments: Arguments, wait: _Wait, thresholds: Thresholds)
     try:
         report = wait.run(
             arguments.seconds("timeout", NAGIOS_TIMEOUT_S),
-            lambda report: nagios.level_of(report, thresholds) is Level.OK,
+            lambda report: nagios.level_of(wait.decisive(report), thresholds) is Level.OK,
             test_extra_s=0.0 if arguments.text("timeout") else NAGIOS_TEST_EXTRA_S,
         )
     except HealthUnknown as unknown:

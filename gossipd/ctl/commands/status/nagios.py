@@ -12,6 +12,7 @@ from gossipd.ctl.commands.status.screen import headline, when_left
 from gossipd.ctl.public_health import public_health
 from gossipd.ctl.text.names import names_in_sentence
 from gossipd.model.health.advice import advice_text
+from gossipd.model.health.checks import CheckState
 from gossipd.model.health.trouble_groups import concerns_only, group_troubles
 from gossipd.model.health.troubles import NAMES_SHOWN, THIS_MACHINE, TroubleCause, details_advice
 
@@ -38,14 +39,16 @@ class Thresholds(NamedTuple):
 def level_of(report: HealthReport, thresholds: Thresholds) -> Level:
     """Return OK, WARNING or CRITICAL for the cluster's health.
 
-    A node that is cut off and an unplanned outage are always CRITICAL. Too few members are a WARNING, and so is any
-    other trouble that is not harmless, unless it concerns only failed members.
+    A node that is cut off, an unplanned outage and a critical check are always CRITICAL. Too few members are a WARNING,
+    and so is any other trouble that is not harmless, unless it concerns only failed members.
     """
     troubles = report.troubles
     missing = [name for trouble in troubles if trouble.cause == TroubleCause.MISSING for name in trouble.members]
     failed = {*report.health.failed, *missing}
     has_outage = any(trouble.cause == TroubleCause.OUTAGE and not trouble.planned for trouble in troubles)
-    if report.is_cut_off or has_outage or (thresholds.critical is not None and len(failed) >= thresholds.critical):
+    has_critical_check = any(trouble.check_state == CheckState.CRITICAL for trouble in troubles)
+    has_too_many_failed = thresholds.critical is not None and len(failed) >= thresholds.critical
+    if report.is_cut_off or has_outage or has_critical_check or has_too_many_failed:
         return Level.CRITICAL
     has_other_trouble = any(trouble.planned or not concerns_only(trouble, failed) for trouble in troubles)
     if len(failed) >= thresholds.warning or has_other_trouble or report.members_needed:

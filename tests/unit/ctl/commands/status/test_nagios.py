@@ -24,7 +24,7 @@ LEVELS = {
     "disk": (WARNING, WARNING),
     "down": (WARNING, WARNING),
     "drained": (OK, OK),
-    "alert": (OK, OK),
+    "alert": (WARNING, WARNING),
     "left out": (OK, OK),
     "flapping": (WARNING, WARNING),
     "handler": (WARNING, WARNING),

@@ -12,7 +12,7 @@ from gossipd.client.operations import health
 from gossipd.client.operations.health import POLL_INTERVAL_S, STARTING_WAIT_S
 from gossipd.core.commands import CheckPaths
 from gossipd.daemon.rpc.commands import COMMANDS
-from tests.unit.client.troubles import a_report, trouble_record
+from tests.unit.client.troubles import a_report, check_trouble, trouble_record
 from tests.unit.ctl.commands.status.test_status import CRASHED, FAILED, OVERLOADED
 
 STARTING = trouble_record("starting")
@@ -193,3 +193,29 @@ def test_the_time_to_wait_may_have_a_unit(ctl, clock, text, seconds):
 )
 def test_invalid_values_are_usage_errors(ctl, option):
     assert ctl("status", option)[:2] == (2, "")
+
+
+@pytest.mark.parametrize(
+    ("state", "options", "code"),
+    [
+        ("critical", "", 4),
+        ("critical", "--wait 0", 4),
+        ("critical", "--wait 30s", 0),
+        ("critical", "--wait 30s --members 2", 0),
+        ("critical", "--wait 30s --nagios", 2),
+        ("critical", "--nagios --warn-failed 1", 2),
+        ("warning", "--wait 30s --nagios", 1),
+        ("unknown", "--nagios", 1),
+    ],
+)
+def test_a_check_is_shown_but_not_waited_for(ctl, daemon, clock, state, options, code):
+    daemon.backend.troubles = [check_trouble(state=state)]
+    found, out, err = ctl("status", *options.split())
+    assert (found, clock.now, err.count("\n")) == (code, 0, int(code == 0))
+    assert "/var 97% full" in out and "members that were gone" not in err
+
+
+def test_the_check_of_a_service_that_cannot_run_is_still_waited_for(ctl, daemon, clock):
+    daemon.backend.troubles = [check_trouble(), trouble_record("check", ["beta"], services=["web"])]
+    code, _, err = ctl("status", "--wait", "5s")
+    assert (code, clock.now) == (4, pytest.approx(5)) and "1 trouble to end" in err
