@@ -13,6 +13,7 @@ from gossipd.client.blocking import Member, Trouble
 from gossipd.client.operations.health import HealthReport
 from gossipd.ctl.commands.status.screen import headline
 from gossipd.ctl.commands.web.sources import Reading
+from gossipd.model.health.checks import words_of
 from gossipd.model.health.trouble_groups import TroubleGroup, group_troubles
 from gossipd.model.health.troubles import TroubleCause, traits_of
 from gossipd.model.ranges import name_order
@@ -137,7 +138,8 @@ def identify_groups(groups: Sequence[Group], earlier: Mapping[str, Group]) -> di
     """Give each group an ID, by which the page keeps it open and filters by it.
 
     While an incident develops, its size, its reason and even its cause change. A group therefore inherits the ID of the
-    `earlier` group with which it has the most members in common, and among those of one with the same reason.
+    `earlier` group with which it has the most members in common, and among those of one with the same reason,
+    or else with the same words.
     """
     earlier_ids: dict[tuple[str, str], list[str]] = {}
     for group_id, group in earlier.items():
@@ -150,9 +152,10 @@ def identify_groups(groups: Sequence[Group], earlier: Mapping[str, Group]) -> di
         for group_id in earlier_ids.get(subject, ())
     )
 
-    def likeness(pair: tuple[int, str]) -> tuple[int, bool]:
+    def likeness(pair: tuple[int, str]) -> tuple[int, bool, bool]:
         position, group_id = pair
-        return common[pair], groups[position].reason == earlier[group_id].reason
+        reason, earlier_reason = groups[position].reason, earlier[group_id].reason
+        return common[pair], reason == earlier_reason, words_of(reason) == words_of(earlier_reason)
 
     ids: dict[int, str] = {}
     taken: set[str] = set()
@@ -173,7 +176,7 @@ def identify_groups(groups: Sequence[Group], earlier: Mapping[str, Group]) -> di
 
 def _subjects(group: Group) -> list[tuple[str, str]]:
     """Return the kind of the group's troubles with each member's name, or with "" for this machine."""
-    return [(_family(group), name) for name in group.members or [""]]
+    return [(f"{_family(group)} {group.troubles[0].check}", name) for name in group.members or [""]]
 
 
 def _family(group: Group) -> str:

@@ -189,12 +189,7 @@ def _members_json(history: History, inventory: Inventory) -> list[Json]:
     cluster = history.cluster
     labels = _labels(frozenset(cluster.members))
     ranks = inventory.ranks()
-    troubles = {
-        (group_id, name): trouble
-        for group_id, group in cluster.groups.items()
-        for trouble in group.troubles
-        for name in trouble.members
-    }
+    troubles = _troubles_of_members(cluster)
     earlier: dict[str, list[Episode]] = {}
     for episode in reversed(history.episodes):
         if not episode.lasts:
@@ -222,14 +217,26 @@ def _members_json(history: History, inventory: Inventory) -> list[Json]:
                 for one in inventory.instances[name]
             ],
             "troubles": [
-                _member_trouble_json(name, group_id, troubles[group_id, name])
+                _member_trouble_json(name, group_id, trouble)
                 for group_id in cluster.groups_of.get(name, ())
+                for trouble in troubles[group_id, name]
             ],
             "earlier": [_episode_json(one) for one in earlier.get(name, [])[:EARLIER_MAX]],
             "ranks": ranks[name],
         }
         for name, member in cluster.members.items()
     ]
+
+
+def _troubles_of_members(cluster: Cluster) -> dict[tuple[str, str], list[Trouble]]:
+    """Return the troubles to show, by group and member: one for each status line of a check, and otherwise one."""
+    troubles: dict[tuple[str, str], list[Trouble]] = {}
+    for group_id, group in cluster.groups.items():
+        for trouble in group.troubles:
+            for name in trouble.members:
+                earlier = troubles.get((group_id, name), []) if trouble.check else []
+                troubles[group_id, name] = [*earlier, trouble]
+    return troubles
 
 
 def _episode_json(episode: Episode) -> Json:

@@ -120,7 +120,7 @@ function detailsView(cluster, doubt) {
       troubles.length > 0 &&
         field(
           "Troubles",
-          troubles.map(trouble => memberTroubleView(cluster, trouble)),
+          troubles.map((trouble, i) => memberTroubleView(cluster, trouble, i)),
         ),
       field(
         "Address",
@@ -176,11 +176,11 @@ function detailsView(cluster, doubt) {
   );
 }
 
-function memberTroubleView(cluster, {group, reason, advice}) {
+function memberTroubleView(cluster, {group, reason, advice}, position) {
   const size = cluster.groupsById.get(group)?.members.length; // the group of a member that is gone may be gone too
   return h(
     "div",
-    {key: group},
+    {key: `${group} ${position}`}, // a check may have several troubles in one group
     printable(reason),
     size > 1 && h("span", {class: "dim"}, ` · one of ${pluralize(size, "member")}`),
     adviceView(advice),

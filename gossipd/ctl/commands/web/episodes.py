@@ -26,7 +26,7 @@ class Topic(NamedTuple):
     """What tells the troubles of one member apart, and stays the same while their reasons and groups change."""
 
     cause: str = ""  # It is empty for what the journal has as `trouble`, because those entries name no cause.
-    subject: str = ""  # a service or a job, or else the reason in such an entry
+    subject: str = ""  # a service, a job or a check's status line, or else the reason in such an entry
 
 
 @dataclass(slots=True)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from itertools import accumulate
+from itertools import accumulate, chain
 from math import inf
 from operator import attrgetter
 
@@ -22,6 +22,7 @@ from gossipd.ctl.commands.web.cluster import Cluster, State
 from gossipd.ctl.commands.web.episodes import TOLERANCE_S, Ending, Episode, Topic
 from gossipd.ctl.commands.web.sources import Change
 from gossipd.ctl.journal import service_changes
+from gossipd.model.health.checks import CheckState, words_of
 from gossipd.model.health.history import STARTED
 from gossipd.model.health.troubles import THIS_MACHINE, TroubleCause, traits_of
 from gossipd.model.services.tags import STARTING, ServiceState, announced_instances, describe_reason
@@ -54,15 +55,26 @@ def present_troubles(cluster: Cluster, earlier: Iterable[Episode], before: Clust
                 start = trouble.since
                 if before and topic.cause == TroubleCause.SERVICE:
                     start = _instance_start(name, trouble, starts.get((name, topic)), before, cluster)
-                episode = Episode(name, State.TROUBLE, start, inf, group.reason, group_id, topic=topic)
+                reason = trouble.reason if trouble.check else group.reason
+                episode = Episode(name, State.TROUBLE, start, inf, reason, group_id, topic=topic)
                 episodes.setdefault((group_id, name, topic), episode)
     return list(episodes.values())
 
 
 def _topic(trouble: Trouble) -> Topic:
-    """Return a trouble's topic. An instance that is down keeps it when its service loses or regains the others."""
+    """Return a trouble's topic. An instance that is down keeps it when its service loses or regains the others.
+
+    A check has a trouble for each status line, which keeps its topic while only its numbers or its state change.
+    """
+    if trouble.check:
+        return Topic(trouble.cause, " ".join([trouble.check, *sorted(_gist(trouble.reason))]))
     cause = TroubleCause.SERVICE if trouble.cause == TroubleCause.OUTAGE and not trouble.planned else trouble.cause
     return Topic(cause, trouble.job or " ".join(trouble.services))
+
+
+def _gist(reason: str | None) -> frozenset[str]:
+    """Return the words of a reason, without its numbers and without the state of a check."""
+    return words_of(reason or "").difference(CheckState)
 
 
 def _instance_start(name: str, trouble: Trouble, earlier: float | None, before: Cluster, cluster: Cluster) -> float:
@@ -166,10 +178,18 @@ def _logged_troubles(changes: Iterable[Change]) -> list[Episode]:
                 unended.setdefault(name, []).append(episode)
         elif kind in ("trouble-over", "reconnected"):
             for own in filter(None, map(unended.get, names)):
-                episode = own.pop(next((at for at in reversed(range(len(own))) if own[at].topic == topic), -1))
+                episode = own.pop(_position_of_start(own, topic))
                 episode.end = moment
                 episode.ending = Ending.OVER
     return episodes
+
+
+def _position_of_start(unended: Sequence[Episode], topic: Topic) -> int:
+    """Return the index of the latest episode with this reason, or else with its gist, or else of the latest of all."""
+    latest_first = range(len(unended) - 1, -1, -1)
+    same = (at for at in latest_first if unended[at].topic == topic)
+    similar = (at for at in latest_first if _gist(unended[at].reason) == _gist(topic.subject))
+    return next(chain(same, similar), -1)
 
 
 def _instance_failures(changes: Iterable[Change]) -> list[Episode]:
@@ -254,6 +274,10 @@ def _in_journal(read: Episode, logged: Iterable[Episode]) -> list[Episode]:
         return [one for one in candidates if one.topic == read.topic]
     # The entries name no cause. If the reason has changed as well, only the times show which trouble it is.
     candidates = [one for one in candidates if not one.topic.cause]
+    if read.topic.cause == TroubleCause.CHECK and (
+        similar := [one for one in candidates if _gist(one.reason) == _gist(read.reason)]
+    ):
+        return similar
     return [one for one in candidates if one.reason == read.reason] or [
         one for one in candidates if one.start >= read.start - TOLERANCE_S and _ends_with(one, read)
     ][:1]

@@ -262,3 +262,12 @@ def test_the_timeline_says_where_it_comes_from(events, is_cut):
 def test_the_members_of_a_row_are_in_natural_order():
     found = sent([], changes=[change(-5, "member-join", "web10", "web9", "db")])
     assert found["timeline"]["ranges"]["period"]["rows"][0]["members"] == ["db", "web9", "web10"]
+
+
+def test_each_status_line_of_a_check_is_shown_even_if_they_are_in_one_group():
+    reasons = ["check disks is critical: /a 97% full", "check disks is critical: /b 98% full"]
+    records = [trouble("check", "a", reason=one, Check="disks", PluralReason="check disks fails") for one in reasons]
+    found = sent([member("a")], records)
+    assert len(found["groups"]) == 1
+    assert [one["reason"] for one in found["members"][0]["troubles"]] == reasons
+    assert sorted(row["reason"] for row in found["timeline"]["ranges"]["all"]["rows"]) == reasons

@@ -160,3 +160,27 @@ def test_a_trouble_is_not_over_because_the_node_cannot_see_the_cluster(later, ex
     starting = reading([member("v")], [trouble("starting", since=1)], 2)
     found = troubles(lossy(0), starting, *later, fields=("name", "start", "end", "over_by", "ending"))
     assert [one[1:] for one in found if one[0] == "v"] == [expected]
+
+
+# Checks
+
+
+def full(disk, percent, state="critical"):
+    return f"check disks is {state}: {disk} {percent}% full"
+
+
+def disks(at, *reasons):
+    return reading([member("v")], [trouble("check", "v", reason=one, Check="disks") for one in reasons], at)
+
+
+def test_each_status_line_of_a_check_is_one_episode_while_its_numbers_change():
+    readings = disks(0, full("/a", 91, "warning"), full("/b", 97)), disks(9, full("/a", 98), full("/b", 99))
+    found = troubles(*readings, disks(20, full("/a", 99)), fields=("reason", "end"))
+    assert sorted(found) == [(full("/a", 99), inf), (full("/b", 99), 9)]
+
+
+def test_the_journal_is_matched_with_the_status_line_that_has_the_same_words():
+    changes = [change(-60, "trouble", "v", reason=full(disk, 95)) for disk in ("/a", "/b", "/c")]
+    changes.append(change(-30, "trouble-over", "v", reason=full("/a", 96)))
+    found = troubles(disks(0, full("/c", 98), full("/b", 99)), changes=changes, fields=("reason", "end"))
+    assert sorted(found) == [(full("/a", 95), -30), (full("/b", 99), inf), (full("/c", 98), inf)]
