@@ -16,6 +16,7 @@ def silence_json(silence: Silence) -> dict[str, object]:
         "id": silence.id,
         "member": silence.member or None,
         "service": silence.service or None,
+        "check": silence.check or None,
         "since": rfc3339(silence.since),
         "until": rfc3339(silence.until),
         "reason": silence.reason,
@@ -34,7 +35,7 @@ def describe_scope(silence: Silence, jobs: Iterable[Job], services: Container[st
         noun = "job or service"
     else:
         noun = "job and service" if silence.service in services else "job"
-    return printable(scope_text(silence.member, silence.service, noun))
+    return printable(scope_text(silence.member, silence.service, noun, silence.check))
 
 
 def describe_end(silence: Silence, now: float) -> str:

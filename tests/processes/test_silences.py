@@ -60,3 +60,13 @@ def test_a_member_that_ignores_silences_is_named(lab):
     assert (added["confirmed"], added["unsupported"]) == (["web1"], ["old"])
     assert serf.join(agent.gossip) == 1
     assert serf.complaints() == []
+
+
+def test_the_silence_of_a_check_has_its_name_on_another_member(lab):
+    first, second = lab.gossipd("web1"), lab.gossipd("web2")
+    lab.start_cluster(first, second)
+    assert first.ctl(*ADD, "--check", "certificate:web")[0] == 3
+    document(first, "SILENCE-CHANGE", *ADD, "--check", "certificate:web", "--force")
+    (shown,) = document(second, "SILENCES", "silence")["silences"]
+    assert (shown["member"], shown["service"], shown["check"]) == (None, None, "certificate:web")
+    assert "silenced for the certificate of web on all members" in second.ctl("status")[1]

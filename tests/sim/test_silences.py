@@ -9,10 +9,11 @@ import pytest
 
 from gossipd.core.commands import AddSilence, AdoptCluster, EndSilence
 from gossipd.core.serf.messages import decode_push_pull
-from gossipd.core.serf.silences.codec import RECORDS_MAX, encode_silence
+from gossipd.core.serf.silences.codec import CHECK_BYTES_MAX, RECORDS_MAX, decode_silence, encode_silence
 from gossipd.core.serf.silences.silencer import SYNCS_AT_ONCE, SYNCS_PER_JOIN, SYNCS_PER_S
 from gossipd.core.serf.silences.table import KEEP_S, TOLERANCE_S
 from gossipd.errors import CommandError
+from gossipd.model.health.checks import silence_alias
 from gossipd.model.health.silences import (
     ACTIVE_MAX,
     AUTHOR_BYTES_MAX,
@@ -197,3 +198,34 @@ def test_only_a_clearly_earlier_start_replaces_the_known_one(since, kept):
     for start in (0.0, since):
         silences.merge(Silence(id="a", since=start, length_s=60.0), 10.0)
     assert silences.get("a").since == kept
+
+
+def test_the_largest_silence_of_a_check_reaches_all_members_and_survives_a_restart():
+    world = cluster(2)
+    check = "c" * CHECK_BYTES_MAX
+    ask(world, AddSilence(LENGTH_MAX_S, "r" * REASON_BYTES_MAX, "m" * 253, author="a" * 500, check=check))
+    world.crash("n0")
+    restart_with_edit(world, "n1", b"silence", b"silence")
+    (silence,) = world.hosts["n1"].core.silences.active(world.now)
+    assert (silence.service, silence.check) == (silence_alias(check), check)
+
+
+@pytest.mark.parametrize("fields", [{"service": "web"}, {"everything": True}, {"check": "c" * (CHECK_BYTES_MAX + 1)}])
+def test_an_invalid_silence_of_a_check_is_rejected(fields):
+    world = cluster(1)
+    with pytest.raises(CommandError):
+        world.hosts["n0"].core.command(AddSilence(60.0, "x", **{"check": "disks"} | fields), 0, world.now)
+
+
+@pytest.mark.parametrize("checks", [("disks", ""), ("", "disks")])
+def test_the_name_of_a_check_is_kept_if_either_copy_has_it(checks):
+    silences = cluster(1).hosts["n0"].core.silences
+    for check, since in zip(checks, (5.0, 0.0), strict=True):
+        silences.merge(Silence(service=silence_alias("disks"), id="a", since=since, length_s=60.0, check=check), 10.0)
+    assert (silences.get("a").check, silences.get("a").since) == ("disks", 0.0)
+
+
+@pytest.mark.parametrize(("service", "shown"), [("", ""), ("web", ""), (silence_alias("load"), silence_alias("load"))])
+def test_a_name_that_does_not_match_the_alias_is_not_shown(service, shown):
+    encoded = encode_silence(Silence(service=service, id="a", check="disks"), 0.0)
+    assert decode_silence(encoded, 0.0).shown_check == shown

@@ -23,11 +23,12 @@ FOLD = "fold"
 JSON_FORMATS = (JSON, JSONL)
 
 # Completion hints: complete the word with names of members, of services, of this node's services, of jobs,
-# or of files.
+# of checks, or of files.
 MEMBERS = "members"
 SERVICES = "services"
 OWN_SERVICES = "own services"
 JOBS = "jobs"
+CHECKS = "checks"
 FILES = "files"
 
 

@@ -21,7 +21,7 @@ SUGGESTIONS = {
     ),
     **dict.fromkeys(["top", "watch"], "gossipctl members --watch"),
     **dict.fromkeys(["logs", "log", "journal"], "journalctl -u gossipd"),
-    **dict.fromkeys(["service", "catalog", "checks", "backends", "instances"], "gossipctl services {}"),
+    **dict.fromkeys(["service", "catalog", "backends", "instances"], "gossipctl services {}"),
     **dict.fromkeys(["maint", "maintenance", "cordon"], "gossipctl drain {}"),
     **dict.fromkeys(["uncordon", "resume"], "gossipctl undrain {}"),
     **dict.fromkeys(["mute", "snooze", "downtime"], "gossipctl silence add {}"),

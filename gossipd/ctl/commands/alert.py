@@ -1,27 +1,59 @@
-"""`gossipctl alert test`: sends a test alert through each trouble handler of this member."""
+"""`gossipctl alert`: sends a test alert through this member's trouble handlers, or says whether they may work."""
 
 from __future__ import annotations
 
 from gossipd.base.text import printable
-from gossipd.client.blocking import AlertTest
+from gossipd.client.blocking import AlertPath, AlertTest
 from gossipd.ctl.cli.arguments import Arguments, UsageError
 from gossipd.ctl.connection import connect
-from gossipd.ctl.text.output import CommandFailed, Exit, show
+from gossipd.ctl.text.names import names_in_sentence
+from gossipd.ctl.text.output import CommandFailed, Exit, show, show_message, warn
 from gossipd.ctl.text.progress import Progress
 
 TIMEOUT_S = 600.0  # The default of --timeout. Each handler runs twice, by default for up to a minute each time.
+TEST = "gossipctl alert test"
+NO_HANDLER = 'this member has no handler with on = ["trouble"], so it sends no alerts. To add one, see:'
 
 
 def run(arguments: Arguments) -> int:
+    """Run the action that the first word names, and return the exit status."""
+    match arguments.words:
+        case ["test"]:
+            return _test(arguments)
+        case ["ready"]:
+            return _ready(arguments)
+    raise UsageError(f"unknown action {arguments.words[0]!r}; alert takes test or ready, as in:", TEST)
+
+
+def _ready(arguments: Arguments) -> int:
+    """Say whether a live member can run one of the handlers without a known failure, and return the exit status."""
+    with connect(arguments) as client:
+        paths = client.alert_paths()
+    if not paths:
+        raise CommandFailed(Exit.NO_MATCH, NO_HANDLER, "man gossipd-handlers")
+    working = {name for path in paths for name in path.working}
+    broken = {name for path in paths for name in path.broken}
+    text = f"alerts have a path without a known failure on {names_in_sentence(working)}\n" if working else ""
+    show_message(arguments, {"ok": bool(working), "handlers": [*map(_path_json, paths)]}, text)
+    if broken:
+        failure = "a trouble handler has failed" if working else "every path for alerts has failed,"
+        warn(f"{failure} on {names_in_sentence(broken)}. After the repair, run there:", TEST)
+    elif not working:
+        warn("no live member can run this member's trouble handlers. To test them here, run:", TEST)
+    return Exit.OK if working else Exit.ERROR
+
+
+def _path_json(path: AlertPath) -> dict[str, object]:
+    return {"once": path.once or None, "working": path.working, "broken": path.broken}
+
+
+def _test(arguments: Arguments) -> int:
     """Print the result of each handler, and return the exit status."""
-    if arguments.words != ["test"]:
-        raise UsageError(f"unknown action {arguments.words[0]!r}. To send a test alert, run:", "gossipctl alert test")
     with connect(arguments) as client, Progress(lambda: "waiting for the trouble handlers"):
         client.timeout_s = arguments.seconds("timeout", TIMEOUT_S)
         results = client.test_alert()
     if not results:
-        error = 'this member has no handler with on = ["trouble"], so it sends no alerts. To add one, see:'
-        raise CommandFailed(Exit.NO_MATCH, error, "man gossipd-handlers")
+        raise CommandFailed(Exit.NO_MATCH, NO_HANDLER, "man gossipd-handlers")
     is_ok = all(result.ok for result in results)
     text = "".join(map(_result_text, results))
     if is_ok:

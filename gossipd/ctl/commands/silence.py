@@ -8,7 +8,8 @@ from contextlib import suppress
 from time import time
 
 from gossipd.base.text import format_duration, pluralize, printable, to_bytes
-from gossipd.client.blocking import Client, ClientError, Job, SilenceChange
+from gossipd.client.blocking import Client, ClientError, Job, Silence, SilenceChange
+from gossipd.client.calls import Unsupported
 from gossipd.client.operations.query_sender import invoking_user
 from gossipd.client.services import services_in
 from gossipd.ctl.cli.arguments import Arguments, UsageError
@@ -22,10 +23,13 @@ from gossipd.ctl.text.output import CommandFailed, Exit, show, show_message, war
 from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.tables import table
 from gossipd.ctl.times import EXAMPLES, read_time
+from gossipd.model.health.checks import CERTIFICATE
 from gossipd.model.health.silences import LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX
+from gossipd.model.services.tags import is_service_name
 
-ADD_OPTIONS = ("node", "service", "all", "for", "until", "reason", "force")
+ADD_OPTIONS = ("node", "service", "check", "all", "for", "until", "reason", "force")
 EXAMPLE = "gossipctl silence add --node NAME --for 2h --reason 'new disk'"
+IF_NEW = "If it does not exist yet,"
 WAITING = "waiting for the members to confirm"
 
 
@@ -53,12 +57,13 @@ def _list(arguments: Arguments) -> int:
         silences = client.silences()
         has_job = not {one.service for one in silences}.isdisjoint(job.name for job in client.jobs())
     now = time()
+    subjects = "SERVICE OR JOB" if has_job else "SERVICE"
     rows = [
-        [one.id, one.member or "*", one.service or "*", format_duration(one.until - now), one.author, one.reason]
+        [one.id, one.member or "*", _subject(one), format_duration(one.until - now), one.author, one.reason]
         for one in silences
     ]
     text = table(
-        ["ID", "MEMBER", "SERVICE OR JOB" if has_job else "SERVICE", "ENDS IN", "AUTHOR", "REASON"],
+        ["ID", "MEMBER", "SUBJECT" if any(one.check for one in silences) else subjects, "ENDS IN", "AUTHOR", "REASON"],
         [[printable(cell) for cell in row] for row in rows],
         roles=[KEEP, NAMES, KEEP, KEEP, MINOR, TEXT],
         arguments=arguments,
@@ -67,15 +72,20 @@ def _list(arguments: Arguments) -> int:
     return Exit.OK
 
 
+def _subject(silence: Silence) -> str:
+    return f"check {silence.check}" if silence.check else silence.service or "*"
+
+
 def _add(arguments: Arguments) -> int:
     member = arguments.text("node")
+    check = _check_name(arguments)
     service = arguments.service()
     everything = arguments.flag("all")
     reason = arguments.text("reason")
-    if everything and (member or service):
-        raise UsageError("--all cannot be combined with --node or --service")
-    if not (everything or member or service):
-        raise UsageError("silence add needs --node, --service or both, or --all to silence everything")
+    if everything and (member or service or check):
+        raise UsageError("--all cannot be combined with --node, --service or --check")
+    if not (everything or member or service or check):
+        raise UsageError("silence add needs --node, --service or --check, or --all to silence everything")
     length_s = _length_s(arguments)
     if not reason.strip():
         raise UsageError("silence add needs --reason, so that others can see why there are no alerts")
@@ -85,10 +95,16 @@ def _add(arguments: Arguments) -> int:
         client.silences()  # Serf's agent is reported before any mistake in the names.
         services_of, jobs = _services_by_member(client), client.jobs()
         services = services_of.get(member, set()) if member else set[str]().union(*services_of.values())
-        _validate_names(arguments, services_of, services | {job.name for job in jobs})
+        _validate_names(arguments, client, services_of, services | {job.name for job in jobs})
         with Progress(lambda: WAITING):
             change = client.add_silence(
-                length_s, reason, member=member, service=service, everything=everything, author=invoking_user()
+                length_s,
+                reason,
+                member=member,
+                service=service,
+                check=check,
+                everything=everything,
+                author=invoking_user(),
             )
     silence = change.silence
     scope = describe_scope(silence, jobs, services)
@@ -138,21 +154,72 @@ def _services_by_member(client: Client) -> dict[str, set[str]]:
     return services_of | {one.name: set(services_in(one.tags)) for one in client.members(unlisted=True)}
 
 
-def _validate_names(arguments: Arguments, members: Collection[str], subjects: set[str]) -> None:
-    """Raise CommandFailed for a range, and without --force for a name that is not in `members` or `subjects`."""
-    member, service = arguments.text("node"), arguments.service()
-    if member and member not in members:
+def _check_name(arguments: Arguments) -> str:
+    """Return the value of --check, or "" if it was not given. Raises UsageError if no check can have it."""
+    check, service = arguments.text("check"), arguments.text("service")
+    if check and service:
+        raise UsageError("--check and --service cannot be combined; add a silence for each")
+    if service.startswith(CERTIFICATE):
+        raise UsageError(f"{service!r} is the name of a check, so it needs --check instead of --service")
+    if "check" in arguments.values and not is_service_name(check.removeprefix(CERTIFICATE)):
+        error = f"option --check: {check!a} is not the name of a check. For a list, run:"
+        raise UsageError(error, "gossipctl checks")
+    return check
+
+
+def _known_checks(client: Client, member: str) -> tuple[set[str], str]:
+    """Return the names of the checks of `member`, and the error if it could not be asked. Raises Unsupported.
+
+    Without a member, they are this node's checks, and those that have a trouble anywhere.
+    """
+    names = {one.check for one in client.health().troubles if one.check and (not member or member in one.members)}
+    try:
+        return names | {check.name for check in client.checks(member)}, ""
+    except Unsupported:
+        raise
+    except ClientError as error:
+        return names, str(error)
+
+
+def _check_error(client: Client, member: str, check: str) -> str:
+    """Return the sentence that says why `check` is not known to exist, or "" if it is."""
+    names, failure = _known_checks(client, member)
+    if check in names:
+        return ""
+    similar = [f"{CERTIFICATE}{check}" if f"{CERTIFICATE}{check}" in names else check]
+    ending = suggest_service(similar, sorted(names)) or "."
+    if failure:
+        return f"cannot tell whether there is a check named {check!r}: {failure}{ending} To silence it anyway,"
+    if member:
+        return f"{member} has no check named {check!r}{ending} {IF_NEW}"
+    return f"no check named {check!r} runs on this member or fails on another{ending} If it is elsewhere or new,"
+
+
+def _validate_names(arguments: Arguments, client: Client, members: Collection[str], subjects: set[str]) -> None:
+    """Raise CommandFailed for a range, and without --force for an unknown name.
+
+    `subjects` are the names that --service may have.
+    """
+    member, service, check = arguments.text("node"), arguments.service(), arguments.text("check")
+    is_unknown_member = bool(member) and member not in members
+    if is_unknown_member:
         reject_range(member, members, arguments)
         if "*" in member:
             raise CommandFailed(Exit.NO_MATCH, f"silence needs one name, but {member!r} has a wildcard")
-        error = f"no member is named {member!r}{suggest_members([member], members) or '.'}"
-    elif service and service not in subjects:
-        who = f"{member} has no" if member else "no member has a"
-        error = f"{who} service or job named {service!r}{suggest_service([service], sorted(subjects)) or '.'}"
-    else:
+    if arguments.flag("force"):
         return
-    if not arguments.flag("force"):
-        raise CommandFailed(Exit.NO_MATCH, f"{error} If it does not exist yet, add --force")
+    if is_unknown_member:
+        error = f"no member is named {member!r}{suggest_members([member], members) or '.'} {IF_NEW}"
+    elif service and service not in subjects:
+        with suppress(Unsupported):
+            if service in _known_checks(client, member)[0]:
+                raise CommandFailed(Exit.NO_MATCH, f"{service!r} is a check, so it needs --check instead of --service")
+        who = f"{member} has no" if member else "no member has a"
+        error = f"{who} service or job named {service!r}{suggest_service([service], sorted(subjects)) or '.'} {IF_NEW}"
+    else:
+        error = check and _check_error(client, member, check)
+    if error:
+        raise CommandFailed(Exit.NO_MATCH, f"{error} add --force")
 
 
 def _length_s(arguments: Arguments) -> float:

@@ -38,7 +38,7 @@ YELLOW = "33"
 DIM = "2"
 BOLD = "1"
 
-# The color of each member status, each state of a service and each kind of event.
+# The color of each member status, each state of a service or a check, and each kind of event.
 COLORS = {
     "alive": GREEN,
     "suspect": YELLOW,
@@ -48,6 +48,9 @@ COLORS = {
     "up": GREEN,
     "down": RED,
     "drained": YELLOW,
+    "ok": GREEN,
+    "warning": YELLOW,
+    "critical": RED,
     "member-join": GREEN,
     "member-failed": RED,
     "member-leave": YELLOW,

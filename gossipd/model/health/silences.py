@@ -1,8 +1,10 @@
-"""A silence, which holds back the alerts about a member, a service or everything for a while, and its limits."""
+"""A silence, which holds back the alerts about a member, a service, a check or everything, and its limits."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+
+from gossipd.model.health.checks import describe_check
 
 LENGTH_MIN_S = 1.0
 LENGTH_MAX_S = 30 * 86400.0
@@ -16,7 +18,10 @@ AUTHOR_BYTES_MAX = 100
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """One silence. An empty `member` or `service` stands for any."""
+    """One silence. An empty `member` or `service` stands for any.
+
+    A silence for a check has its `silence_alias` as the `service`, which version 0.4 keeps and takes for no other.
+    """
 
     member: str = ""
     service: str = ""
@@ -27,6 +32,12 @@ class Silence:
     length_s: float = 0.0
     is_ended: bool = False  # It was ended before its time.
     is_restored: bool = False  # `since` comes from a snapshot, and so depends on a wall clock.
+    check: str = ""  # This is only for display, because it is lost if version 0.4 passes the silence on.
+
+    @property
+    def shown_check(self) -> str:
+        """The name of the silenced check, its alias if the name is lost, or "" if the silence is for no check."""
+        return self.check or (self.service if self.service.startswith("#") else "")
 
     @property
     def until(self) -> float:
@@ -37,8 +48,10 @@ class Silence:
         return not self.is_ended and now < self.until
 
 
-def scope_text(member: str, service: str, noun: str = "service") -> str:
+def scope_text(member: str, service: str, noun: str = "service", check: str = "") -> str:
     """Return what a silence is for, such as "service shop on web2". `noun` says what `service` names."""
+    if check:
+        return f"{describe_check(check)} on {member or 'all members'}"
     if not service:
         return f"member {member}" if member else "everything"
     return f"{noun} {service} on {member or 'all members'}"

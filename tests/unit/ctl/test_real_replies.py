@@ -26,6 +26,8 @@ from gossipd.daemon.handlers.launch.process import not_run
 from gossipd.daemon.rpc.alerts import AlertCommands
 from gossipd.daemon.state.next_key import NextKey
 from gossipd.daemon.state.snapshot import SnapshotWriter
+from gossipd.model.health.alert_paths import AlertPath
+from gossipd.model.health.checks import CheckReport
 from tests.support.jsondocs import schema_problems
 from tests.support.virtual import call_without_thread
 from tests.unit.ctl.real_daemon import real_daemons
@@ -40,6 +42,9 @@ HANDLERS = tuple(parse_handler_spec("user=true"))
 UNREAD = {"Acked", "Answered", "ProtocolCur", "ProtocolMax", "ProtocolMin", "Seq"}  # No record has these.
 LINES = [
     ("silence add --all --for 1h --reason x", "SILENCE-CHANGE", 0),
+    ("silence add --check disks --for 1h --reason x", "SILENCE-CHANGE", 0),
+    ("checks", "CHECKS", 0),
+    ("alert ready", "ALERT-READY", 0),
     ("silence list", "SILENCES", 0),
     ("status", "STATUS", 4),
     ("members", "MEMBERS", 0),
@@ -94,6 +99,9 @@ def test_the_commands_understand_a_cluster_with_failed_members(run, paths, tmp_p
     async def test_handlers():
         return [(HANDLERS[0], not_run("no such user"))]
 
+    async def check_reports(node):
+        return [CheckReport("disks")]
+
     @asynccontextmanager
     async def cluster():
         async with machines() as start:
@@ -109,13 +117,17 @@ def test_the_commands_understand_a_cluster_with_failed_members(run, paths, tmp_p
             engine = one.engine
             alerts = AlertCommands(engine, SnapshotWriter(engine, None), test_handlers)
             next_key = NextKey(str(tmp_path / "next"), lambda key: False, engine)
-            yield [replace(one.backend, alerts=alerts, next_key=next_key, reloader=FakeBackend())]
+            backend = replace(one.backend, check_reports=check_reports, alert_paths=lambda: [AlertPath("", ["n1"], [])])
+            yield [replace(backend, alerts=alerts, next_key=next_key, reloader=FakeBackend())]
 
     with real_daemons(paths[:1], cluster()) as replies:
         assert "log.level" in repr(run("info --settings", "SETTINGS"))
         for line, schema, status in LINES:
             stdin(monkeypatch, KEY.encode() if line.endswith(" -") else b"")
             run(line, schema, status)
+            if line == "silence list":
+                scopes = {(one["service"], one["check"]) for one in run(line, schema)["silences"]}
+                assert scopes == {(None, None), (None, "disks")}
     assert unknown_keys(replies) == set()
 
 

@@ -18,12 +18,13 @@ from gossipd.core.serf.messages import PING
 from gossipd.core.serf.queries.answers import ReceivedQuery
 from gossipd.core.serf.queries.sender import Queries
 from gossipd.core.serf.shared import Component, SharedState
-from gossipd.core.serf.silences.codec import ID_DIGITS, decode_silence, encode_silence
+from gossipd.core.serf.silences.codec import CHECK_BYTES_MAX, ID_DIGITS, decode_silence, encode_silence
 from gossipd.core.serf.silences.table import Silences
 from gossipd.core.swim.table import Member, Status
 from gossipd.core.timers import TokenBucket
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import CommandError
+from gossipd.model.health.checks import silence_alias
 from gossipd.model.health.silences import (
     ACTIVE_MAX,
     AUTHOR_BYTES_MAX,
@@ -61,12 +62,13 @@ class Silencer(Component):
             raise CommandError(f"at most {ACTIVE_MAX} silences can be in effect; end one first")
         silence = Silence(
             member=command.member,
-            service=command.service,
+            service=silence_alias(command.check) if command.check else command.service,
             id=self._rng.randbytes(ID_DIGITS // 2).hex(),
             reason=command.reason,
             author=to_bytes(command.author)[:AUTHOR_BYTES_MAX].decode(errors="ignore"),
             since=now,
             length_s=command.length_s,
+            check=command.check,
         )
         self._send(silence, id, now, out)
         self._own_ids = [*filter(self._silences.get, self._own_ids), silence.id]
@@ -118,9 +120,10 @@ class Silencer(Component):
         """Store the record in a query, and respond. Raises WireError."""
         silence = decode_silence(received.query.silence, now)
         self._silences.merge(silence, now)
+        subject = f"check={silence.shown_check!r}" if silence.shown_check else f"service={silence.service!r}"
         text = (
             f"silence {'ended' if silence.is_ended else 'added'} id={silence.id} member={silence.member!r} "
-            f"service={silence.service!r} length_s={silence.length_s:.0f} author={silence.author!r} "
+            f"{subject} length_s={silence.length_s:.0f} author={silence.author!r} "
             f"reason={silence.reason!r} from={received.query.source_node!r}"
         )
         out.append(Notice(INFO, text))
@@ -129,7 +132,9 @@ class Silencer(Component):
 
 def _validate(command: AddSilence) -> None:
     """Raise CommandError unless all members would accept this silence."""
-    if command.everything == bool(command.member or command.service):
+    if command.check and (command.service or command.everything):
+        raise CommandError("a silence for a check cannot also be for a service or for everything")
+    if command.everything == bool(command.member or command.service or command.check):
         raise CommandError("a silence is either for everything, or for a member, a service or both")
     if not LENGTH_MIN_S <= command.length_s <= LENGTH_MAX_S:
         raise CommandError(f"a silence must last from {LENGTH_MIN_S:g}s to {format_duration(LENGTH_MAX_S)}")
@@ -139,6 +144,7 @@ def _validate(command: AddSilence) -> None:
         ("the reason", command.reason, REASON_BYTES_MAX),
         ("the member's name", command.member, NAME_MAX),
         ("the service's name", command.service, NAME_LENGTH_MAX),
+        ("the check's name", command.check, CHECK_BYTES_MAX),
     ):
         if len(to_bytes(text)) > bytes_max:
             raise CommandError(f"{what} is longer than {bytes_max} bytes")

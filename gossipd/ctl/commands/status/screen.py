@@ -145,7 +145,7 @@ def _group_paragraph(group: TroubleGroup[Trouble], now: float, room: Room) -> _P
 
 def _silences_paragraph(silences: Sequence[Silence], now: float, room: Room, jobs: Sequence[Job] = ()) -> _Paragraph:
     """Return the lines about the silences, the broadest first. They are no trouble, so they have no title."""
-    ordered = sorted(silences, key=lambda silence: bool(silence.member) + bool(silence.service))
+    ordered = sorted(silences, key=lambda silence: bool(silence.member) + bool(silence.service or silence.check))
     shown = ordered if room.rows is None else ordered[:SILENCES_MAX]
     lines = []
     for silence in shown:

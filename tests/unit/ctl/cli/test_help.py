@@ -59,7 +59,7 @@ def test_the_examples_are_valid_as_printed(name):
     for line in lines:
         if line.startswith("gossipctl "):
             words = shlex.split(line)
-            end = next((index for index, word in enumerate(words) if re.match("[|<>]", word)), len(words))
+            end = next((index for index, word in enumerate(words) if re.match("[|<>&]", word)), len(words))
             assert parse(words[1:end]).name == name
 
 

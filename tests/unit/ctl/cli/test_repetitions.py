@@ -10,7 +10,7 @@ from gossipd.ctl.cli.spec import COMMANDS
 # A new option that takes a value has to be entered here.
 RULES = {
     "adds": "check reload write node exclude tag type accept_outage ignore_job",
-    "fails": "service input marker failed_for silence:node",
+    "fails": "service input marker failed_for silence:node silence:check checks:node",
     "warns": "rpc_socket rpc_addr address output_dir status name since members running:service",
     "replaces": "output timeout rpc_auth key batch pause wait warn_failed crit_failed for until reason uses ttl "
     "relay_factor bytes level count",

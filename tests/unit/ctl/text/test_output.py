@@ -100,9 +100,9 @@ def test_elapsed_time_is_in_milliseconds_with_three_decimals(monkeypatch):
 @pytest.mark.parametrize(
     ("code", "words"),
     [
-        (32, {"alive", "up", "member-join", "reconnected", "outage-over"}),
-        (33, {"suspect", "leaving", "drained", "member-leave", "member-reap"}),
-        (31, {"failed", "down", "member-failed", "isolated", "outage"}),
+        (32, {"alive", "up", "ok", "member-join", "reconnected", "outage-over"}),
+        (33, {"suspect", "leaving", "drained", "warning", "member-leave", "member-reap"}),
+        (31, {"failed", "down", "critical", "member-failed", "isolated", "outage"}),
         (2, {"left"}),
     ],
     ids=["green", "yellow", "red", "dim"],
