@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from gossipd.config.services import Service
 from gossipd.core.checks.failures import Failure
-from gossipd.daemon.checks.own_verdicts import OwnVerdicts
+from gossipd.daemon.own_verdicts import OwnVerdicts
 from gossipd.model.health.checks import CERTIFICATE, CheckReport, CheckState
 
 WARNING_SHARE = 1 / 6  # of the lifetime

@@ -8,7 +8,7 @@ import pytest
 
 from gossipd.config.services import Service
 from gossipd.daemon.checks.certificates import Certificates, Validity, state_of
-from gossipd.daemon.checks.own_verdicts import OwnVerdicts
+from gossipd.daemon.own_verdicts import OwnVerdicts
 from gossipd.errors import WireError
 from tests.support.virtual import in_virtual_time
 from tests.unit.daemon.services.test_checker import Machine

@@ -70,6 +70,7 @@ class Machine:
         self.config, self.searched, self.known, self.has_met_member, self.resolving = Config(), {}, {}, False, False
         self.name, self.dropped_broadcasts = "ann", 0
         vars(self).update(state)
+        self.verdicts = SimpleNamespace(troubles=list)
         self.node, self.guard, self.life = self, nullcontext(), Lifecycle()
         self.clock, self.wall = lambda: self.now, lambda moment: moment + 1000
         self.troubles, self.member_count = lambda mismatches, now: self.of_core, lambda: self.members
