@@ -7,7 +7,7 @@ import tomllib
 from collections.abc import Iterator
 from contextlib import suppress
 
-from gossipd.config.daemon_settings import HANDLER, HANDLER_SETTINGS, JOB, SERVICE
+from gossipd.config.daemon_settings import CHECK, HANDLER, HANDLER_SETTINGS, JOB, SERVICE, SERVICE_SETTINGS
 from gossipd.config.handlers import REPEATED_TIMEOUT_S
 from gossipd.config.schema import SETTINGS, TABLES, secret_keys
 from gossipd.config.serf_json import SETTING_BY_SERF_KEY
@@ -18,6 +18,8 @@ MILLISECONDS_MIN = 100
 """A smaller number without a unit is not taken for milliseconds, unless the default is below a second."""
 MILLISECONDS_FACTOR = 50
 """Neither is a number that is less than this many times the default."""
+DAYS_MAX = 366
+"""Up to this, an `expiry_warning` without a unit is taken for days, in which other programs count it."""
 _COMMAND = "args cmd command exec script shell"
 _SCHEDULE = "cron crontab calendar oncalendar at when"
 _CAPITAL_M = re.compile(r"(?:^|[^\d.\shH])\s*[\d.]+\s*M(?![A-Za-z])")
@@ -44,6 +46,24 @@ _FOREIGN_KEYS = {
         "initialdelayseconds startperiod status": "a service is down until its check passes, so remove this key",
         "deregistercriticalserviceafter": "a service stays listed while it is down, so remove this key",
         "metadata annotations": "did you mean meta?",
+        "expiry expires certexpiry certificate validdays": "did you mean expiry_warning?",
+    },
+    CHECK: {
+        f"{_COMMAND} test program path plugin checkcommand commandline": "did you mean run?",
+        "id checkid servicedescription": "did you mean name?",
+        "every period cycles checkinterval": "did you mean interval?",
+        f"schedule {_SCHEDULE}": 'a [[check]] has no schedule, but an interval such as "1h"',
+        "retries attempts maxcheckattempts failuresbeforecritical failuresbeforewarning": "did you mean fall?",
+        "retryinterval": "a failed check runs again after its interval, but within a minute, so remove this key",
+        "rise successbeforepassing": "one good run ends the trouble, so remove this key",
+        "uid": "did you mean user?",
+        "http https url tcp port host address grpc tlsverify expirywarning service serviceid": (
+            "a [[check]] only runs a command; to check a port or a URL, write a [[service]]"
+        ),
+        "warning warn critical crit threshold": "the command decides that, so write its thresholds into run",
+        "unit pidfile process matching ttl": "for such a check, use run",
+        "alert notify contacts contactgroups": 'a [[handler]] with on = ["trouble"] sends the alerts of all checks',
+        "notes description": "write that as a comment, after #",
     },
     "api": {
         "port address addr host listen clientaddr": 'write the address and the port as in bind = "127.0.0.1:8500"',
@@ -68,7 +88,7 @@ _FOREIGN_KEYS = {
         "persistent": "a due time that has passed is always made up for with one run, so remove this key",
     },
 }
-"""Keys that users bring from Consul, Kubernetes and Docker, where the most similar key would mislead.
+"""Keys that users bring from Consul, Kubernetes, Docker, Monit and Nagios, where the most similar key would mislead.
 
 This has, by table, the advice for each group of keys. The keys are in lower case, without dashes and underscores.
 """
@@ -134,6 +154,8 @@ def value_warning(setting: Setting, value: object, *, is_json: bool = False) -> 
     if any(isinstance(item, str) and "\b" in item for item in items):
         remedy = "double it" if is_json else "use single quotes"
         return rf"\b in double quotes is a backspace; to keep the backslash, {remedy}"
+    if setting is SERVICE_SETTINGS["expiry_warning"] and isinstance(value, int | float) and 0 < value <= DAYS_MAX:
+        return f'{value:g} means {value:g} seconds; write "{value:g}d" for days'
     return milliseconds_warning(setting, value)
 
 

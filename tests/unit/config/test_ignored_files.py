@@ -62,3 +62,9 @@ def test_the_advice_for_a_directory_of_serfs_files_does_not_disable_them(tmp_pat
         (tmp_path / name).write_text('{"node_name": "a"}')
     (notice,) = load([str(tmp_path)]).notices
     assert f"only from {tmp_path}/*.json" in notice
+
+
+def test_a_file_that_has_only_a_check_is_named_unless_a_check_uses_it(tmp_path):
+    check = f'[[check]]\nname = "a"\nrun = "check_x --extra-opts=@{tmp_path}/plugins.ini"\n'
+    files = dict.fromkeys(["gossipd.toml", "disks", "checks/disks.toml"], check) | {"plugins.ini": ""}
+    assert named(tmp_path, files) == {"disks", "checks/disks.toml"}
