@@ -2,11 +2,15 @@
 
 A machine that has lost its network fails to send alerts too, although its path is intact. A failure while this node
 misses half of the cluster therefore stays on the machine, and lasts only while the message waits.
+
+After an outage of the mail system, one member delivers the alert, and the others have nothing left to send. They test
+their paths by themselves, which causes no more messages than if the administrator had to.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
+from math import inf
 
 from gossipd.core.checks.failures import Failure
 from gossipd.core.serf.tags import has_once_tag
@@ -15,6 +19,9 @@ from gossipd.daemon.health.faults import Fault
 from gossipd.model.health.alert_paths import AlertPath
 from gossipd.model.health.checks import ALERTS, CheckState
 
+RETEST_MIN_S = 120.0  # The pause before a test. It doubles with each further one.
+RETEST_MAX_S = 3600.0
+
 
 class PathState:
     def __init__(self, engine: Engine, key: str) -> None:
@@ -22,6 +29,8 @@ class PathState:
         self._verdicts = engine.verdicts
         self._subject = ALERTS + key
         self._doubtful_failure = ""
+        self._retest_at = inf
+        self._retest_s = RETEST_MIN_S
 
     @property
     def failure(self) -> str:
@@ -36,7 +45,19 @@ class PathState:
             self._subject = ALERTS + key
             self._verdicts.replace(self._subject, failures)
 
+    def needs_test(self, now: float) -> bool:
+        """Return True if a failed path should be tested now. This is called while no message waits."""
+        if self._retest_at == inf and self._verdicts.of(self._subject):
+            self._retest_at = now + self._retest_s
+        if now < self._retest_at:
+            return False
+        self._retest_at = inf
+        self._retest_s = min(2 * self._retest_s, RETEST_MAX_S)
+        return True
+
     def note_success(self) -> None:
+        self._retest_at = inf
+        self._retest_s = RETEST_MIN_S
         self.excuse()
         self._verdicts.replace(self._subject, [])
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from itertools import pairwise
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -11,6 +13,7 @@ import trio
 from gossipd.core.checks import table
 from gossipd.core.commands import AddSilence
 from gossipd.core.serf import verdict_gossip
+from gossipd.daemon.handlers.dispatch.alert_path import PathState
 from gossipd.errors import CommandError
 from gossipd.model.health.checks import silence_alias
 from gossipd.model.members.stops import StopKind
@@ -224,7 +227,7 @@ async def test_another_member_reports_a_broken_path_until_a_run_succeeds_even_ac
 
 
 @in_virtual_time
-async def test_one_failed_test_shows_that_no_member_can_send(tmp_path):
+async def test_one_failed_test_shows_that_no_member_can_send_and_those_that_are_repaired_find_that_out(tmp_path):
     async with check_cluster(tmp_path) as cluster:
         for number in cluster.live:
             cluster.scripts_of[number]["mail"] = Script(0.1, 75)
@@ -232,6 +235,23 @@ async def test_one_failed_test_shows_that_no_member_can_send(tmp_path):
         await trio.sleep(120)
         for process in cluster.live.values():
             assert process.dispatcher.alerters.paths() == [("mail", [], ["n1", "n2", "n3"])]
+        cluster.print(2, "disks", "WARNING - /var 91% full", 1)
+        await trio.sleep(NOTICED_S)
+        for number in cluster.live:
+            cluster.scripts_of[number]["mail"] = Script(0.1)
+        await trio.sleep(400)
+        assert cluster.reasons(1) == ["n2: check disks warns: /var 91% full"]
+        mails = cluster.delivered()
+        assert mails[0]["summary"].startswith("Trouble (late): n2: check disks warns")
+        first, second, *_ = (mail for mail in mails if mail["test"])
+        assert (first["state"], second["state"], first["node"]) == ("begun", "over", second["node"])
+        assert "because its last alert had failed" in first["text"]
+
+
+def test_the_pause_between_the_tests_of_a_failed_path_doubles_up_to_a_limit():
+    path = PathState(SimpleNamespace(verdicts=SimpleNamespace(of=lambda subject: ["failed"])), "mail-1")
+    times = [0, *(now for now in range(12000) if path.needs_test(now))]
+    assert [round(later - earlier, -1) for earlier, later in pairwise(times)] == [120, 240, 480, 960, 1920, 3600, 3600]
 
 
 @in_virtual_time

@@ -40,11 +40,12 @@ def test_the_causes_are_those_that_the_documentation_promises():
 @pytest.mark.parametrize(
     ("trait", "causes"),
     [
-        ("is_harmless", {"alert", "drained", "left out", "restart", "stranger", "unreached seed"}),
+        ("is_harmless", {"drained", "left out", "restart", "stranger", "unreached seed"}),
         ("cuts_off", CUTS_OFF),
         (
             "is_local_fault",
-            {"check", "clock", "disk", "handler", "job", "name", "resources", "settings", "source", "subsystem"},
+            {"check", "clock", "disk", "handler", "job", "name", "resources", "settings", "source", "subsystem"}
+            | {"alert"},
         ),
         (
             "may_be_load",

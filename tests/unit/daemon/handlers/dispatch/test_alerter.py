@@ -207,25 +207,31 @@ async def test_the_failure_of_a_member_does_not_end_its_other_troubles(cause):
 
 
 @in_virtual_time
-async def test_a_long_outage_of_the_mail_leaves_one_alert_and_a_failing_sender_hands_its_all_clear_over():
+async def test_a_long_outage_of_the_mail_leaves_one_alert():
     async with machines(3) as cluster:
         for machine in cluster:
             machine.launcher.scripts["mail"] = Script(status=75, output=b"x" * 999 + b" no relay\n")
         cluster[2].engine.faults.report("disk", FULL)
         await sent(cluster, 400)
-        (trouble,) = cluster[1].engine.faults.troubles()
+        (trouble,) = (one for one in cluster[1].backend.health.troubles() if not one.members)
         error = " no relay".rjust(alerter.ERROR_CHARACTERS_MAX, "x")
-        assert trouble.cause == "handler" and f"status 75: {error};" in trouble.advice
+        assert trouble.cause == "alert" and f"status 75: {error};" in trouble.advice
         for machine in cluster:
             machine.launcher.scripts["mail"] = Script(duration_s=8)
         cluster[0].dispatcher.replace([MAIL])
-        assert await sent(cluster, 200) == ["n1 begun n3"]
-        assert [trouble.cause for trouble in cluster[1].engine.faults.troubles()] == ["alert"]
-        await cluster[1].dispatcher.alerters.test()
-        assert await sent(cluster, 0) == ["n2 begun n2", "n2 over n2"] and not cluster[1].engine.faults.troubles()
+        assert len(await sent(cluster, 60)) == 1
+        await sent(cluster, 300)
+        assert [trouble.cause for trouble in cluster[1].backend.health.troubles()] == ["disk"]
+
+
+@in_virtual_time
+async def test_a_failing_sender_hands_its_all_clear_over():
+    async with machines(3) as cluster:
+        cluster[2].engine.faults.report("disk", FULL)
+        assert await sender_of(cluster, "begun n3") is cluster[0]
         cluster[0].launcher.scripts["mail"] = Script(status=75)
         cluster[2].engine.faults.clear("disk")
-        assert [line[3:] for line in await sent(cluster[1:], 120)] == ["over n3"]
+        assert sorted(line[3:] for line in await sent(cluster[1:], 120)) == ["begun n1", "over n3"]
 
 
 @in_virtual_time
