@@ -34,6 +34,7 @@ class CheckState(StrEnum):
 
 
 FAILING = (CheckState.WARNING, CheckState.CRITICAL, CheckState.UNKNOWN)
+RESULTS = (CheckState.NOT_RUN, CheckState.OK, *FAILING)
 
 
 class CheckReport(NamedTuple):

@@ -14,7 +14,6 @@ from gossipd.ctl.commands.web.episodes import Ending, Episode
 from gossipd.ctl.commands.web.history import History
 from gossipd.model.health.incidents import NOTABLE_MEMBERS_MIN, find_incidents
 from gossipd.model.health.shared_tags import SharedTag, find_shared_tags
-from gossipd.model.health.troubles import TroubleCause
 
 PERIOD_MIN_S = 60.0  # the period of --since is shown at least this long
 WEIGHT_HALVED_S = 3600.0  # an incident of this age counts like a new one of half its size
@@ -44,7 +43,6 @@ class Incident(NamedTuple):
     reason: str | None
     group_id: str | None
     over_by: float  # later than `end` if it is not known when in between the episodes have ended
-    line: str = ""  # what tells the status lines of a check apart, which may be in one group
 
 
 class Row(NamedTuple):
@@ -75,7 +73,7 @@ def incidents_of(episodes: Iterable[Episode]) -> list[Incident]:
     for episode in episodes:
         trouble = episode.group_id or (episode.reason if episode.state is State.TROUBLE else None)
         service = episode.name if episode.state is State.OUTAGE else None
-        similar.setdefault((episode.state, _ending(episode), trouble, service, _line(episode)), []).append(episode)
+        similar.setdefault((episode.state, _ending(episode), trouble, service), []).append(episode)
     incidents = [
         _incident(part)
         for alike in similar.values()
@@ -107,26 +105,13 @@ def _ending(episode: Episode) -> Ending | None:
     return episode.ending if episode.state in BAD_STATES and not episode.lasts else None
 
 
-def _line(episode: Episode) -> str:
-    return episode.topic.subject if episode.group_id and episode.topic.cause == TroubleCause.CHECK else ""
-
-
 def _incident(episodes: Sequence[Episode]) -> Incident:
     first = episodes[0]
     names = frozenset(episode.name for episode in episodes)
     end = max(episode.end for episode in episodes)
     over_by = max(episode.over_by for episode in episodes)
     return Incident(
-        first.state,
-        names,
-        first.start,
-        episodes[-1].start,
-        end,
-        _ending(first),
-        first.reason,
-        first.group_id,
-        over_by,
-        _line(first),
+        first.state, names, first.start, episodes[-1].start, end, _ending(first), first.reason, first.group_id, over_by
     )
 
 
@@ -182,8 +167,6 @@ def _row_key(cluster: Cluster, incident: Incident, shown: Range) -> str:
     is_small = len(incident.names) < NOTABLE_MEMBERS_MIN
     group = cluster.groups.get(incident.group_id or "")
     is_whole_group = group and len(group.members) == len(incident.names)  # its row keeps its key while the group grows
-    if group and incident.line:
-        return f"{state} group {incident.group_id} {_digest(incident.line)}"
     if group and (is_old or is_small or is_whole_group):
         return f"{state} group {incident.group_id}"
     if state is State.FAILED and incident.end == inf and is_old and is_small:

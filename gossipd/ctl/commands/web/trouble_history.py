@@ -22,7 +22,7 @@ from gossipd.ctl.commands.web.cluster import Cluster, State
 from gossipd.ctl.commands.web.episodes import TOLERANCE_S, Ending, Episode, Topic
 from gossipd.ctl.commands.web.sources import Change
 from gossipd.ctl.journal import service_changes
-from gossipd.model.health.checks import CheckState, words_of
+from gossipd.model.health.checks import words_of
 from gossipd.model.health.history import STARTED
 from gossipd.model.health.troubles import THIS_MACHINE, TroubleCause, traits_of
 from gossipd.model.services.tags import STARTING, ServiceState, announced_instances, describe_reason
@@ -64,17 +64,12 @@ def present_troubles(cluster: Cluster, earlier: Iterable[Episode], before: Clust
 def _topic(trouble: Trouble) -> Topic:
     """Return a trouble's topic. An instance that is down keeps it when its service loses or regains the others.
 
-    A check has a trouble for each status line, which keeps its topic while only its numbers or its state change.
+    A check has a trouble for each status line, which keeps its topic while only its numbers change.
     """
     if trouble.check:
-        return Topic(trouble.cause, " ".join([trouble.check, *sorted(_gist(trouble.reason))]))
+        return Topic(trouble.cause, " ".join([trouble.check, *sorted(words_of(trouble.reason))]))
     cause = TroubleCause.SERVICE if trouble.cause == TroubleCause.OUTAGE and not trouble.planned else trouble.cause
     return Topic(cause, trouble.job or " ".join(trouble.services))
-
-
-def _gist(reason: str | None) -> frozenset[str]:
-    """Return the words of a reason, without its numbers and without the state of a check."""
-    return words_of(reason or "").difference(CheckState)
 
 
 def _instance_start(name: str, trouble: Trouble, earlier: float | None, before: Cluster, cluster: Cluster) -> float:
@@ -188,7 +183,7 @@ def _position_of_start(unended: Sequence[Episode], topic: Topic) -> int:
     """Return the index of the latest episode with this reason, or else with its gist, or else of the latest of all."""
     latest_first = range(len(unended) - 1, -1, -1)
     same = (at for at in latest_first if unended[at].topic == topic)
-    similar = (at for at in latest_first if _gist(unended[at].reason) == _gist(topic.subject))
+    similar = (at for at in latest_first if words_of(unended[at].reason or "") == words_of(topic.subject))
     return next(chain(same, similar), -1)
 
 
@@ -275,7 +270,7 @@ def _in_journal(read: Episode, logged: Iterable[Episode]) -> list[Episode]:
     # The entries name no cause. If the reason has changed as well, only the times show which trouble it is.
     candidates = [one for one in candidates if not one.topic.cause]
     if read.topic.cause == TroubleCause.CHECK and (
-        similar := [one for one in candidates if _gist(one.reason) == _gist(read.reason)]
+        similar := [one for one in candidates if words_of(one.reason or "") == words_of(read.reason or "")]
     ):
         return similar
     return [one for one in candidates if one.reason == read.reason] or [

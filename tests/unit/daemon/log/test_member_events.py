@@ -191,3 +191,19 @@ def test_a_summary_says_forgotten_if_all_its_members_are(caplog, kept, reason):
     event = MemberEvent(MEMBER_REAP, [a_member(name) for name in names])
     lines(caplog, explain_removals(event, names[: len(names) - kept]))
     assert dict(caplog.records[-1].fields).get("GOSSIPD_REASON") == reason
+
+
+def test_each_status_line_of_a_check_is_logged_in_each_state_but_not_for_its_numbers(caplog):
+    def line(key, state, text):
+        return Trouble(TroubleCause.CHECK, ("a",), 1.0, text, check="disks", check_state=state, verdicts=(key,))
+
+    var, home = line("disks/1", "warning", "var 91"), line("disks/2", "warning", "home 91")
+    readings = [[var], [replace(var, reason="var 92"), home], [line("disks/1", "critical", "var 99"), home]]
+    with caplog.at_level(logging.INFO, "gossipd"):
+        for before, after in pairwise(readings):
+            log_troubles(before, after)
+    assert [message.partition(" advice=")[0] for message in caplog.messages] == [
+        "trouble name=a why='home 91'",
+        "trouble name=a why='var 99'",
+        "trouble-over name=a why='var 92'",
+    ]

@@ -265,9 +265,8 @@ def test_the_members_of_a_row_are_in_natural_order():
 
 
 def test_each_status_line_of_a_check_is_shown_even_if_they_are_in_one_group():
-    reasons = ["check disks is critical: /a 97% full", "check disks is critical: /b 98% full"]
-    records = [trouble("check", "a", reason=one, Check="disks", PluralReason="check disks fails") for one in reasons]
+    reasons = ["check ports is critical: closed: 80", "check ports is critical: closed: 443"]
+    records = [trouble("check", "a", reason=one, Check="ports") for one in reasons]
     found = sent([member("a")], records)
     assert len(found["groups"]) == 1
     assert [one["reason"] for one in found["members"][0]["troubles"]] == reasons
-    assert sorted(row["reason"] for row in found["timeline"]["ranges"]["all"]["rows"]) == reasons

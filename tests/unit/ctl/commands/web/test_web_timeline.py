@@ -26,7 +26,7 @@ def letters(items):
 def test_an_incident_spans_its_episodes():
     parts = [("a", -90, -30, "why"), ("b", -70, -10, "other"), ("c", -60, -20, "other")]
     (one,) = incidents_of(episodes(*part, reason=reason, ending=Ending.OVER)[0] for *part, reason in parts)
-    assert one == ("failed", {"a", "b", "c"}, NOW - 90, NOW - 60, NOW - 10, "over", "why", None, NOW - 10, "")
+    assert one == ("failed", {"a", "b", "c"}, NOW - 90, NOW - 60, NOW - 10, "over", "why", None, NOW - 10)
 
 
 @pytest.mark.parametrize(

@@ -165,8 +165,8 @@ def test_a_trouble_is_not_over_because_the_node_cannot_see_the_cluster(later, ex
 # Checks
 
 
-def full(disk, percent, state="critical"):
-    return f"check disks is {state}: {disk} {percent}% full"
+def full(disk, percent):
+    return f"check disks is critical: {disk} {percent}% full"
 
 
 def disks(at, *reasons):
@@ -174,7 +174,7 @@ def disks(at, *reasons):
 
 
 def test_each_status_line_of_a_check_is_one_episode_while_its_numbers_change():
-    readings = disks(0, full("/a", 91, "warning"), full("/b", 97)), disks(9, full("/a", 98), full("/b", 99))
+    readings = disks(0, full("/a", 97), full("/b", 97)), disks(9, full("/a", 98), full("/b", 99))
     found = troubles(*readings, disks(20, full("/a", 99)), fields=("reason", "end"))
     assert sorted(found) == [(full("/a", 99), inf), (full("/b", 99), 9)]
 
