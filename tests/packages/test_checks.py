@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from email import message_from_string
-from fnmatch import fnmatch
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -70,6 +71,13 @@ ALL_THAT_IS_KNOWN = """\
 gossipctl status -o json; gossipctl checks --node web2 -o json; gossipctl events --since today
 journalctl -o export; cat /var/lib/gossipd/*
 """
+RENEW = "mv /etc/ssl/new.pem /etc/ssl/shop.pem; systemctl reload nginx"
+
+NO_BACKUP = "web2: check backup is critical: no backup for 26 hours"
+NO_CRON = "web2: check cron is critical: 0 processes with command name 'cron'"
+FULL_DISK = r"web1: check disks warns: /root/my\\040data is 91% full"
+FAILED_UNIT = "web2: check units is critical: {}.service has failed"
+OLD_CERTIFICATE = "web3: the certificate of shop needs renewal: it expires on "
 
 
 class Fleet:
@@ -115,25 +123,28 @@ class Fleet:
 
     def mails(self):
         """Return all mails but those of `alert test`."""
-        files = ((machine.name, file) for machine in self.machines for file in machine.root.glob("srv/mail/[0-9]*"))
-        mails = (Mail(sender, file.name, file.read_text()) for sender, file in files)
+        files = (file for machine in self.machines for file in machine.root.glob("srv/mail/[0-9]*"))
+        mails = (Mail(file, file.read_text()) for file in files)
         return [mail for mail in mails if not mail.subject.startswith("Test")]
 
     def unread(self):
         return [mail for mail in self.mails() if mail not in self._read]
 
-    def expect(self, *subjects):
-        """Wait for one new mail with each of these subjects, in any order, and return the last. No other may arrive."""
-        wait_until(
-            lambda: len(self.unread()) >= len(subjects),
-            lambda: f"{subjects}, not {self.unread()}\n{self.machines[2].output('gossipctl status')}",
-            self._within_s,
-        )
+    def expect(self, kind, *causes):
+        """Wait until new mails of this kind have named all causes. No mail may be superfluous."""
+
+        def naming(cause, mails):
+            return [mail for mail in mails if re.search(cause, mail.news)]
+
+        def has_arrived():
+            return all(naming(cause, self.unread()) for cause in causes)
+
+        status = self.machines[2].output
+        wait_until(has_arrived, lambda: f"{causes}, not {self.unread()}\n{status('gossipctl status')}", self._within_s)
         mails = self.unread()
         self._read += mails
-        assert len(mails) == len(subjects), mails
-        assert all(any(fnmatch(mail.subject, subject) for mail in mails) for subject in subjects), mails
-        return mails[-1]
+        assert all(len(naming(cause, mails)) == 1 for cause in causes), mails
+        assert all(mail.subject.startswith(f"{kind}: ") and naming("|".join(causes), [mail]) for mail in mails), mails
 
     def reboot(self):
         self.on_each("systemctl --no-block reboot")
@@ -145,13 +156,17 @@ class Fleet:
 
 
 class Mail(NamedTuple):
-    sender: str
-    file: str
+    file: Path
     text: str
 
     @property
     def subject(self):
         return message_from_string(self.text)["Subject"]
+
+    @property
+    def news(self):
+        """The text without its header, and without the list of other troubles at its end."""
+        return re.split(r"(?m)^(?:Also open|Still open):$", self.text.partition("\n\n")[2])[0]
 
 
 def at_once(action, machines):
@@ -179,48 +194,23 @@ def add_harmless_failures(machine):
         machine.run(UNHEALTHY_CONTAINER)
 
 
-def fill_disk(fleet):
-    web1 = fleet.machines[0]
-    web1.run("mkdir '/root/my data'; mount -t tmpfs -o size=400k none '/root/my data'")
-    web1.run("head -c 364k /dev/zero >'/root/my data/file'")
-    fleet.expect(r"Trouble: web1: check disks warns: /root/my\040data is 91% full")
-    web1.run("head -c 16k /dev/zero >>'/root/my data/file'")  # This is no news.
+def fill_disk(machine):
+    machine.run("mkdir '/root/my data'; mount -t tmpfs -o size=400k none '/root/my data'")
+    machine.run("head -c 364k /dev/zero >'/root/my data/file'")
 
 
-def fail_two_units(fleet):
-    for name in ("first", "second"):
-        fleet.machines[1].run(f"! systemd-run --unit {name} --wait false")
-        fleet.expect(f"Trouble: web2: check units is critical: {name}.service has failed")
+def fail_unit(machine, name):
+    machine.run(f"! systemd-run --unit {name} --wait false")
 
 
-def fail_the_guides_checks(fleet):
-    """The stamp file is missing, cron is not running, and a further check prints a password."""
-    web1, web2, web3 = fleet.machines
-    if not (web2.root / PLUG_IN[1:]).exists():
-        web2.write(PLUG_IN, CHECK_PROCS, 0o755)
-    web2.write("/etc/gossipd/db.toml", LEAKY)
-    fleet.follow("Checks of your own", [web2])
-    text = fleet.expect("Trouble: web2: *").text
-    assert "check backup is critical: no backup for 26 hours" in text and "check db is critical" in text, text
-    assert "check cron is critical: 0 processes with command name 'cron'" in text, text
-    assert SECRET in web2.output("gossipctl checks")
-    for shown in at_once(lambda machine: machine.output(ALL_THAT_IS_KNOWN), [web1, web3]):
-        assert "no backup" in shown and SECRET not in shown
-
-
-def serve_old_certificate(fleet):
-    """Return the command that renews it."""
-    web1, _, web3 = fleet.machines
+def serve_old_certificate(machine):
     old, new = certificate(days_left=10), certificate(days_left=89)
-    web1.write("/etc/ssl/trusted.pem", old[0] + new[0])
-    web1.write("/etc/ssl/shop.pem", "".join(old))
-    web1.write("/etc/ssl/new.pem", "".join(new))
-    web1.write("/etc/nginx/conf.d/shop.conf", SITE)
-    web1.write("/etc/gossipd/shop.toml", SHOP)
-    web1.run("systemctl restart nginx; systemctl reload gossipd")
-    fleet.expect("Trouble: web1: the certificate of shop needs renewal: it expires on *")
-    web3.run("gossipctl services shop | grep ' up'")
-    return "mv /etc/ssl/new.pem /etc/ssl/shop.pem; systemctl reload nginx"
+    machine.write("/etc/ssl/trusted.pem", old[0] + new[0])
+    machine.write("/etc/ssl/shop.pem", "".join(old))
+    machine.write("/etc/ssl/new.pem", "".join(new))
+    machine.write("/etc/nginx/conf.d/shop.conf", SITE)
+    machine.write("/etc/gossipd/shop.toml", SHOP)
+    machine.run("systemctl restart nginx; systemctl reload gossipd")
 
 
 def add_heartbeat(fleet):
@@ -237,51 +227,64 @@ def beats_until(machine, state):
     """Let the heartbeat run until it has this state, and return how many requests have arrived meanwhile."""
     before = machine.output("cat /root/requests").count("GET /?KEY")
     if not IS_SOAK:
-        machine.run("gossipctl jobs run heartbeat")
+        machine.wait("gossipctl jobs run heartbeat", SOON_S)
     machine.wait(f"gossipctl jobs | grep '^heartbeat  *{state} '", 2 * SOON_S)
     return machine.output("cat /root/requests").count("GET /?KEY") - before
 
 
 @pytest.mark.parametrize("system", sized([BASE], [BASE, OLDEST]), ids=lambda system: system.name)
 def test_each_failure_has_one_alert_and_one_all_clear_through_a_deploy_and_a_reboot(boot, packages, system):
-    """The steps overlap, because a daemon sends no all-clear in the 20 s after its start."""
+    """The failures overlap, because each mail takes several seconds, and no all-clear is sent for 20 s after a boot."""
     fleet = Fleet(boot("web1", "web2", "web3", layers=installed_layers(packages, system)), is_quick=True)
     web1, web2, web3 = fleet.machines
-    add_harmless_failures(web3)
-    fill_disk(fleet)
-    with web3.start(DEPLOY) as deploy:
-        fail_two_units(fleet)
-        output, _ = deploy.communicate(timeout=RUN_S)
-    assert deploy.returncode == 0 and (web2.root / "root/deployed").exists(), output
-    web3.wait("gossipctl status | grep '95% full'", SOON_S)
-    web1.run("rm '/root/my data/file'")
-    web2.run("systemctl reset-failed")
-    fleet.expect("All clear: *disks*", "All clear: *units*", "All clear: *units*")
+    if not (web2.root / PLUG_IN[1:]).exists():
+        web2.write(PLUG_IN, CHECK_PROCS, 0o755)
+    web2.write("/etc/gossipd/db.toml", LEAKY)
+    fleet.follow("Checks of your own", [web2])
+    fleet.expect("Trouble", NO_BACKUP, NO_CRON, "web2: check db is critical")
+    assert SECRET in web2.output("gossipctl checks")
+    for shown in at_once(lambda machine: machine.output(ALL_THAT_IS_KNOWN), [web1, web3]):
+        assert "no backup" in shown and SECRET not in shown
 
-    fail_the_guides_checks(fleet)
     web2.run("touch -d '27 hours ago' /var/backups/done")
     fleet.reboot()
 
-    renewal = serve_old_certificate(fleet)
-    web1.run("touch /run/no-relay; ! gossipctl alert test")
-    assert fleet.expect("Trouble: web1: * has failed to send an alert").sender != "web1"
-    has_curl = (web1.root / "usr/bin/curl").exists()
-    if has_curl:
-        add_heartbeat(fleet)
-        assert beats_until(web3, "succeeded")
-    web1.run(f"rm /run/no-relay; gossipctl alert test; {renewal}")
-    fleet.expect("All clear: *certificate of shop*", "All clear: *alert*")
+    add_harmless_failures(web3)
+    fill_disk(web1)
+    fail_unit(web2, "first")
+    serve_old_certificate(web3)
+    fleet.expect("Trouble", FULL_DISK, FAILED_UNIT.format("first"), OLD_CERTIFICATE)
+    web3.run("gossipctl services shop | grep ' up'")
 
-    web3.wait("gossipctl status | grep 'no backup'", SOON_S)
-    web2.run("cp /bin/sleep /root/cron; systemd-run /root/cron infinity; touch -d '25 hours ago' /var/backups/done")
-    fleet.expect("All clear: *")
+    has_curl = (web1.root / "usr/bin/curl").exists()
+    with web3.start(DEPLOY) as deploy:
+        web1.run("head -c 16k /dev/zero >>'/root/my data/file'")  # This is no news.
+        fail_unit(web2, "second")
+        web1.run("touch /run/no-relay; ! gossipctl alert test")
+        if has_curl:
+            add_heartbeat(fleet)
+            assert beats_until(web3, "succeeded")
+        fleet.expect("Trouble", FAILED_UNIT.format("second"), "web1: .* has failed to send an alert")
+        output, _ = deploy.communicate(timeout=RUN_S)
+    assert deploy.returncode == 0 and (web2.root / "root/deployed").exists(), output
+
+    web3.run("gossipctl status | grep 'no backup'")
+    web1.run("rm /run/no-relay '/root/my data/file'; gossipctl alert test")
+    web2.run("cp /bin/sleep /root/cron; systemd-run /root/cron infinity")
+    web2.run("touch -d '25 hours ago' /var/backups/done; systemctl reset-failed")
+    web3.run(RENEW)
+    alerts = len(fleet.mails())
+    wait_until(lambda: len(fleet.unread()) >= alerts, lambda: web3.output("gossipctl status"), SOON_S)
+    (silence,) = re.findall("gossipctl silence add --check .*", section_of("monitoring.md", "Silences"))
+    assert "check disks" in web3.run(f"{silence} >/dev/null && gossipctl silence")
 
     if has_curl:
         fleet.on_each("touch /run/no-relay; ! gossipctl alert test")
         web1.wait("! gossipctl alert ready", SOON_S)
         assert not beats_until(web3, "failed")
         assert "KEY" not in "".join(fleet.on_each("journalctl -u gossipd -u gossipd-handlers"))
-    assert not fleet.unread() and SECRET not in str(fleet.mails())
+    assert [mail.subject.partition(":")[0] for mail in fleet.unread()] == ["All clear"] * alerts, fleet.mails()
+    assert SECRET not in str(fleet.mails())
 
 
 @pytest.mark.soak
@@ -301,11 +304,16 @@ def test_with_the_defaults_a_reboot_and_an_hour_of_work_send_nothing_and_failure
         time.sleep(2 * SOON_S)
     assert not fleet.unread()
 
-    fill_disk(fleet)
+    fill_disk(web1)
+    fleet.expect("Trouble", FULL_DISK)
     web1.run("rm '/root/my data/file'")
-    fleet.expect("All clear: *disks*")
-    fail_two_units(fleet)
+    fleet.expect("All clear", "disks")
+    for name in ("first", "second"):
+        fail_unit(web2, name)
+        fleet.expect("Trouble", FAILED_UNIT.format(name))
     web2.run("systemctl reset-failed")
-    fleet.expect("All clear: *units*")
-    web1.run(serve_old_certificate(fleet))
-    fleet.expect("All clear: *certificate of shop*")
+    fleet.expect("All clear", "units")
+    serve_old_certificate(web3)
+    fleet.expect("Trouble", OLD_CERTIFICATE)
+    web3.run(RENEW)
+    fleet.expect("All clear", "certificate of shop")
