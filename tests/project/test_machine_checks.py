@@ -39,7 +39,7 @@ def run(tmp_path):
         (tmp_path / program).write_text(script)
         (tmp_path / program).chmod(0o755)
         command = edit(CHECKS[name].run.replace("/proc/self/mountinfo", f"{tmp_path}/mountinfo"))
-        environment = {"PATH": f"{tmp_path}:{os.defpath}"}
+        environment = {"PATH": f"{tmp_path}:{os.defpath}", "XDG_RUNTIME_DIR": str(tmp_path)}
         done = subprocess.run(["/bin/sh", "-c", command], env=environment, capture_output=True, text=True)
         return done.returncode, done.stdout.splitlines()
 
@@ -61,9 +61,10 @@ def disks(run, tmp_path):
 
 @pytest.fixture
 def units(run):
-    def units(*names, status=0, edit=str):
+    def units(*names, status=0, edit=str, shown=""):
         lines = "".join(f"{name}   loaded failed failed Some job\n" for name in names)
-        return run("units", "systemctl", f"#!/bin/sh\ncat <<'END'\n{lines}END\nexit {status}", edit)
+        show = f'[ "$1" = show ] && exec printf "%s\\n" {shown}'
+        return run("units", "systemctl", f"#!/bin/sh\n{show}\ncat <<'END'\n{lines}END\nexit {status}", edit)
 
     return units
 
@@ -172,7 +173,7 @@ def test_a_mistake_in_a_pattern_does_not_pass(disks, units):
 
 def test_each_failed_unit_has_a_line(units):
     names = ["backup.service", r"mnt-a\x2db.mount", "run-backup.service", "logrotate.timer"]
-    assert units(*names) == (2, [f"CRITICAL - {name} has failed" for name in names])
+    assert units(*names) == (2, [f"CRITICAL - {name} has failed" for name in sorted(names)])
 
 
 def test_sessions_and_containers_are_no_failed_units(units):
@@ -182,3 +183,19 @@ def test_sessions_and_containers_are_no_failed_units(units):
 
 def test_a_failure_of_systemctl_does_not_pass(units):
     assert units(status=1) == (3, [])
+
+
+@pytest.mark.parametrize(
+    ("shown", "lasts"),
+    [
+        ("TriggeredBy= ActiveState=activating SubState=start", True),
+        ("TriggeredBy=a.timer ActiveState=active SubState=running", True),
+        ("TriggeredBy=a.timer ActiveState=inactive SubState=dead", False),
+        ("TriggeredBy=a.timer ActiveState=active SubState=exited", False),
+        ("TriggeredBy=a.socket ActiveState=active SubState=running", False),
+    ],
+)
+def test_a_unit_stays_failed_while_its_next_run_has_no_result(units, shown, lasts):
+    assert units(shown=shown) == (0, [])
+    failed = units("a.service")
+    assert units(shown=shown) == units(shown=shown) == (failed if lasts else (0, []))

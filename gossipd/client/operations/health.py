@@ -80,8 +80,8 @@ class HealthReport(NamedTuple):
         return self._without(lambda trouble: concerns_only(trouble, names))
 
     def without_checks(self) -> HealthReport:
-        """Return the report without the troubles of a [[check]] or a certificate, which affect no traffic."""
-        return self._without(lambda trouble: bool(trouble.check))
+        """Return the report without the troubles of checks, certificates and alerts, which affect no traffic."""
+        return self._without(lambda trouble: bool(trouble.check) or trouble.cause == TroubleCause.ALERT)
 
     def _without(self, is_left_out: Callable[[Trouble], bool]) -> HealthReport:
         health = copy(self.health)

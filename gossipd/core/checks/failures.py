@@ -4,8 +4,8 @@ A failure is known by the words of its status line. It lasts while a line has al
 is a further failure, as when a list of full disks grows. One that has only lost words continues the failure that it
 comes from. A failure counts once enough runs in a row have *confirmed* it, and so does its turning critical.
 
-Some plug-ins word the same fault differently each time. Therefore unconfirmed failures add up while there is no
-confirmed one, and a confirmed one does not end while a line that may be its successor is unconfirmed.
+Some plug-ins word the same fault differently each time. Therefore a new line continues the unconfirmed runs of one that
+has vanished, and a confirmed failure does not end while a line that may be its successor is unconfirmed.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from gossipd.base.text import to_bytes
-from gossipd.core.checks.status_lines import Line
+from gossipd.core.checks.status_lines import Line, excerpt
 from gossipd.model.health.checks import CheckState
 
 FAILURES_MAX = 32  # A check with so many failures has no further news.
@@ -46,6 +46,7 @@ class _Followed:
     key: str = ""  # It has none until it is confirmed.
     line: Line | None = None  # What is confirmed.
     streak: Streak | None = None  # The runs that have found something worse than that.
+    absences: int = 0  # The runs in a row that have had no line for it.
 
 
 class Failures:
@@ -54,7 +55,12 @@ class Failures:
 
     @property
     def confirmed(self) -> list[Failure]:
-        return [Failure(one.key, one.line.state, one.line.text, one.words) for one in self._all if one.line]
+        return [Failure(one.key, one.line.state, self._text(one, one.line), one.words) for one in self._all if one.line]
+
+    def _text(self, followed: _Followed, line: Line) -> str:
+        """Return the text of a line or, if it is too long, the part that this failure has added."""
+        earlier = (one.words for one in self._all if one.words < followed.words)
+        return excerpt(line.text, followed.words.difference(*earlier))
 
     @property
     def is_confirming(self) -> bool:
@@ -63,20 +69,24 @@ class Failures:
     def update(self, lines: Sequence[Line], runs: int, duration_s: float, now: float) -> None:
         """Take the failing lines of a run. A confirmation needs so many `runs`, which span at least `duration_s`."""
         matched = self._match(lines)
-        lost = [one for one in self._all if one not in matched]
-        streaks = [] if self.confirmed else [one.streak for one in lost if one.streak]
+        lost = [one for one in self._all if one not in matched and one.line]
+        streak = max(
+            (one.streak for one in self._all if one not in matched and one.streak and not one.line), default=None
+        )
         covered = {one.words for one in matched}
-        for line in lines:
-            if line.words not in covered and len(matched) < FAILURES_MAX:
-                matched[_Followed(line.words, streak=max(streaks, default=None))] = line
+        added = [line for line in lines if line.words not in covered][: max(FAILURES_MAX - len(matched), 0)]
+        for position, line in enumerate(added):
+            matched[_Followed(line.words, streak=None if position < len(lost) else streak)] = line
         for followed, line in matched.items():
+            followed.absences = 0
             self._apply(followed, line, runs, duration_s, now)
-        lost = [one for one in lost if one.line]
         if all(line.state is not CheckState.UNKNOWN for line in lines):  # Otherwise nothing is known of the others.
             successors = [line for followed, line in matched.items() if not followed.line]
             lost = lost[: len(successors)]
             for followed, line in zip(lost, successors, strict=False):
-                self._apply(followed, line, runs, duration_s, now)
+                followed.absences += 1
+                if followed.absences >= runs:
+                    self._apply(followed, line, runs, duration_s, now)
         self._all = [*lost, *matched]
         for followed in self._all:
             if followed.line and not followed.key:

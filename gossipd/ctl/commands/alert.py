@@ -26,21 +26,22 @@ def run(arguments: Arguments) -> int:
 
 
 def _ready(arguments: Arguments) -> int:
-    """Say whether a live member can run one of the handlers without a known failure, and return the exit status."""
+    """Say whether a live member can run each of the handlers without a known failure, and return the exit status."""
     with connect(arguments) as client:
         paths = client.alert_paths()
     if not paths:
         raise CommandFailed(Exit.NO_MATCH, NO_HANDLER, "man gossipd-handlers")
     working = {name for path in paths for name in path.working}
     broken = {name for path in paths for name in path.broken}
-    text = f"alerts have a path without a known failure on {names_in_sentence(working)}\n" if working else ""
-    show_message(arguments, {"ok": bool(working), "handlers": [*map(_path_json, paths)]}, text)
+    is_ready = all(path.working for path in paths)  # A handler that only writes a log must not hide the loss of mail.
+    text = f"alerts have a path without a known failure on {names_in_sentence(working)}\n" if is_ready else ""
+    show_message(arguments, {"ok": is_ready, "handlers": [*map(_path_json, paths)]}, text)
     if broken:
         failure = "a trouble handler has failed" if working else "every path for alerts has failed,"
         warn(f"{failure} on {names_in_sentence(broken)}. After the repair, run there:", TEST)
-    elif not working:
+    elif not is_ready:
         warn("no live member can run this member's trouble handlers. To test them here, run:", TEST)
-    return Exit.OK if working else Exit.ERROR
+    return Exit.OK if is_ready else Exit.ERROR
 
 
 def _path_json(path: AlertPath) -> dict[str, object]:

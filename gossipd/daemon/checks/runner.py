@@ -8,12 +8,13 @@ from collections.abc import Sequence
 import trio
 
 from gossipd.base.text import format_duration
-from gossipd.config.checks import ERRORS_MARK, Check
+from gossipd.config.checks import Check
 from gossipd.core.checks.failures import NO_VERDICT, Failures
-from gossipd.core.checks.status_lines import STATES, Line, line_of, status_lines
+from gossipd.core.checks.status_lines import STATES, Line, excerpt, line_of, status_lines
 from gossipd.daemon.checks.command import DETAIL_LENGTH_MAX, CannotCheck, run_command
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.launch.launcher import Launcher
+from gossipd.daemon.handlers.launch.plug_in import ERRORS_MARK, NAME_VARIABLE
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.system.machine_shutdown import pending_shutdown
 from gossipd.daemon.tasks import Tasks
@@ -83,7 +84,8 @@ class CheckRunner:
             await trio.sleep(STAGGER_S)
         runs = check.fall
         try:
-            result = await run_command(check.script, {"SERF_SELF_NAME": engine.node.name}, self._launcher)
+            variables = {"SERF_SELF_NAME": engine.node.name, NAME_VARIABLE.decode(): check.name}
+            result = await run_command(check.script, variables, self._launcher)
             state, lines, output = _read_result(result, check)
         except CannotCheck as error:
             state, output = CheckState.UNKNOWN, str(error)
@@ -97,7 +99,7 @@ class CheckRunner:
         failing = [] if state is CheckState.OK else lines
         failures.update(failing, runs, (runs - 1 - EARLY_SHARE) * _retry_s(check), began_at)
         self._verdicts.replace(check.name, failures.confirmed)
-        text = "\n".join(line.text for line in lines)
+        text = "\n".join(excerpt(line.text) for line in lines)
         self._reports[check.name] = CheckReport(check.name, state, text, engine.wall(began_at), output=output)
         if any(failure[:2] not in known for failure in failures.confirmed):
             log.warning("check failed name=%s state=%s output=%r", check.name, state, output[-DETAIL_LENGTH_MAX:])
@@ -118,6 +120,5 @@ def _read_result(result: ProcessResult, check: Check) -> tuple[CheckState, list[
     if result.status not in STATES:
         return CheckState.UNKNOWN, [Line(CheckState.UNKNOWN, ending, NO_VERDICT)], output
     state = STATES[result.status]
-    whole_lines = stdout.partition(b"\n")[2] if result.left_out else stdout
-    lines = status_lines(whole_lines.decode("utf-8-sig", "replace"), state)
+    lines = status_lines(stdout.decode("utf-8-sig", "replace"), state)
     return state, lines if lines or result.succeeded else [line_of(state, ending)], output

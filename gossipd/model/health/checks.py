@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from enum import StrEnum
 from typing import NamedTuple
 from zlib import crc32
@@ -16,10 +17,11 @@ ALERTS = "alerts:"
 """With the key of a `trouble` handler, this is the subject of a verdict about its path. It is no check."""
 
 # Digits after a letter or a slash are part of a name, as in sda1, /data/2 or worker@3, and so is an IP address.
-_DIGITS = r"(?<![^\s(\[<>=:,;~$])[-+]?\d++(?:\.\d++)?+(?:(?:[-,:/T]|e[-+])\d++(?:\.\d++)?+)*+"
+_DIGITS = r"(?<![^\s(\[<>=:,;~$])[-+]?\d++(?:\.\d++)?+(?:(?:[-,:/T]|e[-+])\d++(?:\.\d++)?+){0,8}+"
+_UNIT = r"(?i:[kmgtp]?i?B|byte|m?s|sec|second|min|minute|h|hour|day|week|month|year)s?"
 _END = r"(?![\w@/-]|\.\w)"
-_NUMBER = re.compile(rf"{_DIGITS}(?: [A-Za-z]++{_END}|(?:[A-Za-z%°µ]++\d*+(?:\.\d++)?+)*+(?:/s)?{_END})")
-_WORD = re.compile(r"[^\s()\[\]<>=:,;'\"]+")
+_NUMBER = rf"{_DIGITS}(?: {_UNIT}|(?:[A-Za-z%°µ]++\d*+(?:\.\d++)?+)*+)(?:/s)?{_END}"
+_PART = re.compile(rf"{_NUMBER}|(?P<word>[^\s()\[\]<>=:,;'\"]+)")
 
 
 class CheckState(StrEnum):
@@ -61,5 +63,16 @@ def silence_alias(name: str) -> str:
 
 def words_of(text: str) -> frozenset[str]:
     """Return the words of a status line that say what is wrong. Numbers and their units only say how much."""
-    words = (word.rstrip(".!?") for word in _WORD.findall(_NUMBER.sub(" ", text)))
-    return frozenset(word for word in words if word.strip("-"))
+    return frozenset(word_positions(text))
+
+
+def word_positions(text: str) -> dict[str, int]:
+    """Return where each word begins. A repeated one is a further word, as in "disk 1 failed, disk 2 failed"."""
+    positions = {}
+    counts: Counter[str] = Counter()
+    for match in _PART.finditer(text):
+        if word := (match["word"] or "").rstrip(".!?-"):
+            word = word[0] + word[1:].rstrip("es") if word.isalpha() else word  # 1 process, 2 processes
+            positions[f"{word}#{counts[word]}" if counts[word] else word] = match.start()
+            counts[word] += 1
+    return positions

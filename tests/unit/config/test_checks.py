@@ -1,12 +1,10 @@
-"""The [[check]] tables, the script that runs one, and a service's expiry_warning."""
+"""The [[check]] tables and a service's expiry_warning."""
 
 from __future__ import annotations
 
-import subprocess
-
 import pytest
 
-from gossipd.config.checks import CHECKS_MAX, ERRORS_BYTES_MAX, ERRORS_MARK, Check
+from gossipd.config.checks import CHECKS_MAX, Check
 from gossipd.config.loader import TomlFile, handlers_in, merge
 from gossipd.errors import ConfigError
 
@@ -24,14 +22,6 @@ def error(*texts):
     with pytest.raises(ConfigError) as caught:
         read(*texts)
     return str(caught.value)
-
-
-def run(command):
-    """Return the exit status, the standard output and the standard error, as the daemon takes them apart."""
-    script = Check("a", command).script.script
-    done = subprocess.run(["/bin/sh", "-c", script], stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-    output, _, errors = done.stdout.partition(ERRORS_MARK)
-    return done.returncode, output, errors
 
 
 def test_the_checks_of_all_files_add_up_and_announce_nothing():
@@ -110,22 +100,6 @@ def test_the_handler_service_finds_the_script_with_its_user_and_timeout(tmp_path
     (tmp_path / "a.toml").write_text(text)
     (script,) = handlers_in(str(tmp_path / "a.toml"))
     assert (script, script.user, script.timeout_s) == (read(text).checks[0].script, "nobody", 7.0)
-
-
-@pytest.mark.parametrize("status", [0, 1, 2, 3, 255])
-def test_the_script_keeps_the_exit_status_and_both_streams_apart(status):
-    command = f"echo one; echo 'CRITICAL: 100%s' >&2; printf two  # a comment\nexit {status}"
-    assert run(command) == (status, b"one\ntwo", b"CRITICAL: 100%s")
-
-
-def test_only_the_end_of_long_errors_is_kept():
-    status, output, errors = run("head -c 300000 /dev/zero | tr '\\0' x >&2; printf end >&2; echo one")
-    assert (status, output, errors) == (0, b"one\n", b"end".rjust(ERRORS_BYTES_MAX, b"x"))
-
-
-@pytest.mark.parametrize(("command", "status"), [("no-such-program", 127), ("kill -KILL $$", 137), ("echo 'a", 2)])
-def test_what_the_shell_says_about_a_command_is_no_output(command, status):
-    assert run(command)[:2] == (status, b"")
 
 
 def test_expiry_warning_is_a_duration_that_follows_the_lifetime_by_default():

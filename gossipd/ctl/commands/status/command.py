@@ -28,7 +28,7 @@ NAGIOS_TEST_EXTRA_S = 3.0  # This is added to that default for the tests, which 
 SHELL_ROWS = 2  # The rows of a terminal that are left for the command line and the next prompt.
 NO_RESPONSE = "gossipd to respond"  # This completes "waiting for" as long as there is no report.
 OLD_TROUBLES = "this node has joined; not waiting for the members that were gone before it met them"
-CHECK_TROUBLES = "not waiting for the troubles of checks and certificates"
+CHECK_TROUBLES = "not waiting for the troubles of checks, certificates and alerts"
 UNTESTED = "the tests of the other members did not finish in time; allow more with --timeout"
 
 

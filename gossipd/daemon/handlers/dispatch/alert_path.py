@@ -1,7 +1,8 @@
 """Knows whether the last run of a `trouble` handler has failed. That is a verdict, so that another member reports it.
 
 A machine that has lost its network fails to send alerts too, although its path is intact. A failure while this node
-misses half of the cluster therefore stays on the machine, and lasts only while the message waits.
+misses half of the cluster therefore stays on the machine, and lasts only while the message waits. Unless the others
+have missed this node too, a test then decides.
 
 After an outage of the mail system, one member delivers the alert, and the others have nothing left to send. They test
 their paths by themselves, which causes no more messages than if the administrator had to.
@@ -70,6 +71,12 @@ class PathState:
         else:
             self.excuse()
             self._verdicts.replace(self._subject, [Failure("failed", CheckState.WARNING, fault.reason)], fault.advice)
+
+    def note_idle(self, was_missed: bool, now: float) -> None:
+        """Note that no message waits. `was_missed` says whether an incident has the loss of this node."""
+        if self._doubtful_failure and not was_missed:
+            self._retest_at = now + self._retest_s
+        self.excuse()
 
     def excuse(self) -> None:
         """End a failure that may have been due to the network."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING
@@ -15,6 +15,7 @@ from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.launch.command_log import CommandLog
 from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARIABLE, inheritable_variables
 from gossipd.daemon.handlers.launch.launcher import Finish, Launcher
+from gossipd.daemon.handlers.launch.plug_in import NAME_VARIABLE, PlugInProcess
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, ScriptProcess
 from gossipd.daemon.handlers.launch.running_commands import RunningCommands
 from gossipd.daemon.handlers.launch.user import HandlerError, User
@@ -91,6 +92,9 @@ class LocalLauncher(Launcher):
     ) -> Finish:
         """Verify any signature, and start the script as a child, or list or cancel commands. Raises HandlerError."""
         if not handler.signers:
+            if NAME_VARIABLE in variables:
+                with self._starting(handler, variables) as (environment, user):
+                    return PlugInProcess(handler.script, environment, user).finish
             return self._spawn(handler, variables, stdin, token).finish
         if claim is None:
             raise missing_signature()
@@ -122,13 +126,20 @@ class LocalLauncher(Launcher):
     def _spawn(self, handler: Handler, variables: Mapping[bytes, bytes], stdin: bytes, token: bytes) -> ScriptProcess:
         """Start the script without further checks. Raises HandlerError."""
         kept_bytes = RESULT_BYTES_MAX if token else OUTPUT_BYTES_MAX
-        user = User(handler.user) if handler.user else None
-        user_variables = user.variables if user else {}
-        environment = {**self._environment, **user_variables, **variables}
-        try:
+        with self._starting(handler, variables) as (environment, user):
             return ScriptProcess(
                 handler.script, environment, stdin, user=user, kept_bytes=kept_bytes, keeps_jobs=handler.is_signed_exec
             )
+
+    @contextmanager
+    def _starting(
+        self, handler: Handler, variables: Mapping[bytes, bytes]
+    ) -> Iterator[tuple[dict[bytes, bytes], User | None]]:
+        """Supply the environment and the user of a script, and turn a failure to start it into HandlerError."""
+        user = User(handler.user) if handler.user else None
+        user_variables = user.variables if user else {}
+        try:
+            yield {**self._environment, **user_variables, **variables}, user
         except (OSError, ValueError) as error:
             # Memory or descriptors have run out, or the environment is too large or contains a NUL.
             raise HandlerError(str(error)) from error

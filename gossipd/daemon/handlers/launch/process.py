@@ -151,7 +151,8 @@ class ScriptProcess:
         self._cancel_grace_s = 0.0
         self._input_fd = _CLOSED
         self._output_fd = _CLOSED
-        self._epoll = select.epoll()  # This lets one task wait for all three descriptors.
+        self._epoll = select.epoll()  # This lets one task wait for all descriptors.
+        self._readers: dict[int, Callable[[], bool]] = {}
         child_fds: list[int] = []
         try:
             child_stdin, self._input_fd = os.pipe2(os.O_CLOEXEC)
@@ -179,6 +180,11 @@ class ScriptProcess:
         self.pid = self._subreaper.script_pid
         self._epoll.register(self._subreaper.descriptor, select.EPOLLIN)
         self.termination = Termination(self._subreaper, partial(self._communicate, lambda: self._subreaper.has_exited))
+
+    def watch(self, descriptor: int, read: Callable[[], bool]) -> None:
+        """Have `finish` call `read` whenever a further pipe is readable, until that returns False."""
+        self._readers[descriptor] = read
+        self._epoll.register(descriptor, select.EPOLLIN)
 
     async def finish(self, timeout_s: float, on_near_timeout: Callable[[], None]) -> ProcessResult:
         """Wait for the script and return its result. After `timeout_s` or `cancel`, end all of its processes.
@@ -256,6 +262,11 @@ class ScriptProcess:
                     self._subreaper.read_report()
                     if self._subreaper.has_exited:
                         self._epoll.unregister(self._subreaper.descriptor)
+                for descriptor in self._readers.keys() & ready.keys():
+                    if self._readers[descriptor]():
+                        await trio.sleep(FLOOD_PAUSE_S)
+                    else:
+                        self._epoll.unregister(descriptor)
 
     async def _read_output(self) -> None:
         """Read one piece of output into the kept tail, and close the pipe at its end."""

@@ -14,6 +14,7 @@ from gossipd.core.checks.table import TEXT_BYTES_MAX
 from gossipd.model.health.checks import CheckState, words_of
 
 OK, WARNING, CRITICAL, UNKNOWN = map(CheckState, ("ok", "warning", "critical", "unknown"))
+REFUSED = "connect to address ::1 and port 25: Connection refused"
 
 
 class Plugin:
@@ -41,7 +42,11 @@ class Plugin:
         ("CRITICAL", CRITICAL, [(CRITICAL, "")]),
         ("LOAD OK - 0.5\nWARNING - b", OK, [(OK, "0.5")]),
         ("CRITICAL - a\x1b[2J\tb", CRITICAL, [(CRITICAL, "a\\x1b[2J b")]),
-        ("CRITICAL - https://me:p@ss@host/a@b", CRITICAL, [(CRITICAL, "https://host/a@b")]),
+        ("CRITICAL - pg://me:p@s/s@db/x is down", CRITICAL, [(CRITICAL, "pg://db is down")]),
+        ("CRITICAL - not on 'http://[::1]:80/up?key=x' - 5", CRITICAL, [(CRITICAL, "not on 'http://[::1]:80' - 5")]),
+        ("PROCS OK: 1 process", CRITICAL, [(CRITICAL, "1 process")]),
+        (f"{REFUSED}\n", CRITICAL, [(CRITICAL, REFUSED)]),
+        (f"{REFUSED}\nSMTP CRITICAL - 0.000 sec. response time", CRITICAL, [(CRITICAL, REFUSED)]),
         ("WARNING:root:password=x\nWarning: x\n+ echo CRITICAL - x\nCRITICALLY x", CRITICAL, []),
     ],
 )
@@ -76,6 +81,7 @@ def test_a_changing_number_is_no_news(first, second):
         ("worker@1.service", "worker@2.service"),
         ("2fa.service", "3fa.service"),
         ("10.0.0.1", "10.0.0.2"),
+        ("RAID 1 degraded", "RAID 1 failed"),
     ],
 )
 @pytest.mark.parametrize("is_one_line", [False, True])
@@ -94,6 +100,23 @@ def test_a_further_name_is_news_and_ends_by_itself(first, second, is_one_line):
 def test_a_further_line_is_news_even_if_only_a_number_differs():
     plugin = Plugin()
     assert plugin.run("port 80") < plugin.run("port 80", "port 443")
+    assert plugin.run("disk 1 failed") < plugin.run("disk 1 failed, disk 2 failed")
+
+
+def test_the_text_of_a_long_line_has_the_part_that_is_news():
+    plugin = Plugin()
+    known = "free space: " + "".join(f"/var/lib/data{n} 900MiB (8% inode=90%); " for n in range(6))
+    plugin.run(known)
+    plugin.run(f"{known}/var 3MiB (1% inode=90%)")
+    second, first = sorted(one.text for one in plugin.failures.confirmed)
+    assert (first[:26], second) == ("free space: /var/lib/data0", ".../var 3MiB (1% inode=90%)")
+
+
+def test_a_single_bad_run_is_not_shown_in_place_of_a_failure_that_has_ended():
+    plugin = Plugin()
+    plugin.run("/var full")
+    plugin.run("load high", state=WARNING, times=1)
+    assert [one[1:3] for one in plugin.failures.confirmed] == [(CRITICAL, "/var full")]
 
 
 def test_a_failure_and_its_turning_critical_each_need_two_runs_in_a_row():
@@ -108,11 +131,13 @@ def test_a_failure_and_its_turning_critical_each_need_two_runs_in_a_row():
     assert states == [WARNING, WARNING, WARNING, CRITICAL, WARNING]
 
 
-def test_a_fault_with_new_words_in_each_run_is_one_failure():
+@pytest.mark.parametrize("others", [[], ["/var full"]])
+def test_a_fault_with_new_words_in_each_run_is_one_failure(others):
     plugin = Plugin()
-    keys = [plugin.run(f"request id-x{n} failed", times=1) for n in range(10)]
-    assert keys == [set(), *[keys[1]] * 9]
-    assert [one.text for one in plugin.failures.confirmed] == ["request id-x9 failed"]
+    known = plugin.run(*others)
+    keys = [plugin.run(*others, f"request id-x{n} failed", times=1) for n in range(10)]
+    assert keys == [known, *[keys[1]] * 9]
+    assert sorted(one.text for one in plugin.failures.confirmed) == [*others, "request id-x9 failed"]
 
 
 def test_runs_without_a_verdict_end_nothing_and_count_as_failed():
@@ -145,10 +170,10 @@ def test_in_random_histories_exactly_a_name_that_has_just_failed_is_news(is_one_
             assert (bool(keys), bool(keys - earlier)) == (bool(names), bool({*names} - {*before})), seed
 
 
-@pytest.mark.parametrize("piece", ["1", "1.", "1,", "1a", " 1", "1:", "://", "A "])
+@pytest.mark.parametrize("piece", ["1", "1.", "1,", "1a", " 1", "1:", ":1", "://", "a://b", "A "])
 def test_no_output_takes_long(piece):
     began = process_time()
-    text = piece * (8192 // len(piece)) + "_"
+    text = piece * (8192 // len(piece)) + "@_"
     words_of(text)
     status_lines(f"{text}\nCRITICAL {text}", CRITICAL)
     assert process_time() - began < 0.2

@@ -16,13 +16,13 @@ BROKEN = AlertPath("mail", [], ["beta", "alpha"])
     [
         ([AlertPath("", ["alpha"], [])], 0, ""),
         ([AlertPath("mail", ["gamma"], ["beta"])], 0, "failed on beta"),
-        ([BROKEN, AlertPath("chat", ["alpha"], [])], 0, "failed on alpha, beta"),
+        ([BROKEN, AlertPath("chat", ["alpha"], [])], 1, "failed on alpha, beta"),
         ([BROKEN], 1, "on alpha, beta. After the repair, run there: gossipctl alert test"),
         ([AlertPath("mail", [], [])], 1, "no live member"),
         ([], 3, "no handler"),
     ],
 )
-def test_one_member_without_a_known_failure_is_enough(ctl, daemon, paths, code, error):
+def test_one_member_without_a_known_failure_is_enough_for_each_handler(ctl, daemon, paths, code, error):
     daemon.backend.paths = paths
     daemon.backend.alerts = None  # Nothing is sent.
     found, out, err = ctl("alert", "ready")

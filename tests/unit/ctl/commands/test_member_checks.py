@@ -96,7 +96,7 @@ def test_only_an_administrator_gets_the_output(backend, tmp_path, permission):
 
 def test_the_metrics_have_each_state_and_only_the_times_that_are_known(ctl):
     lines = [line for line in ctl("metrics")[1].splitlines() if line.startswith(("gossipd_check", "gossipd_cert"))]
-    assert len(lines) == len(ALL) * len(CheckState) + 3 + 1
+    assert len(lines) == len(ALL) * 5 + 3 + 1
     assert set(lines) >= {
         'gossipd_check_state{name="disks",state="critical"} 1',
         'gossipd_check_state{name="disks",state="ok"} 0',

@@ -26,7 +26,7 @@ from tests.unit.daemon.handlers.support import Script
 pytestmark = pytest.mark.slow
 
 FULL = "n2: check disks is critical: /var 97% full"
-BROKEN = "handler 1 (trouble) has failed to send an alert"
+BROKEN = "handler 1 (trouble) has failed to send an alert via mail"
 
 
 @in_virtual_time
@@ -181,7 +181,7 @@ async def test_only_status_lines_leave_the_machine(tmp_path):
         assert not list(schema_problems(mail, "ALERT"))
         assert cluster.reasons(1) == [
             "n2: check disks is critical: its command failed with status 2",
-            "n2: check units is critical: no answer from pg://db/x",
+            "n2: check units is critical: no answer from pg://db",
         ]
         remote = await cluster.live[1].reports.of("n2")
         own = await cluster.live[2].reports.of("")
@@ -277,7 +277,33 @@ async def test_an_edit_keeps_the_failure_of_a_handler_and_its_removal_ends_it(tm
         await cluster.live[1].dispatcher.alerters.test()
         cluster.reload(1, replace(mail, script="post"))
         await trio.sleep(20)
-        assert cluster.reasons(2) == [f"n1: {BROKEN}"]
+        assert cluster.reasons(2) == [f"n1: {BROKEN}".removesuffix(" via mail")]
         cluster.reload(1)
         await trio.sleep(20)
         assert cluster.reasons(2) == []
+
+
+@in_virtual_time
+async def test_a_handler_that_fails_only_for_all_clears_is_tested_ever_more_rarely(tmp_path):
+    async with check_cluster(tmp_path, size=1) as cluster:
+        cluster.live[1].runner.replace([])
+        launcher = cluster.live[1].launcher
+        start = launcher.start
+
+        async def start_with_status(handler, variables, stdin, *rest, **more):
+            launcher.scripts["mail"] = Script(0.1, int(json.loads(stdin)["state"] == "over"))
+            return await start(handler, variables, stdin, *rest, **more)
+
+        launcher.start = start_with_status
+        await cluster.live[1].dispatcher.alerters.test()
+        assert await cluster.news(1000) == ["Test: an alert from n1"] * 4
+
+
+@in_virtual_time
+async def test_a_broken_path_is_reported_although_half_of_the_members_failed_long_ago(tmp_path):
+    async with check_cluster(tmp_path, size=4) as cluster:
+        await cluster.kill(3, 4)
+        await cluster.news()
+        cluster.scripts_of[1]["mail"] = Script(0.1, 75)
+        cluster.print(1, "disks", "CRITICAL - /var 97% full")
+        assert (await cluster.news(400))[-1].startswith(f"Trouble: n1: {BROKEN}")

@@ -215,6 +215,11 @@ def test_a_check_is_shown_but_not_waited_for(ctl, daemon, clock, state, options,
     assert "/var 97% full" in out and "members that were gone" not in err
 
 
+def test_a_failed_alert_is_not_waited_for_either(ctl, daemon, clock):
+    daemon.backend.troubles = [trouble_record("alert", ["beta"])]
+    assert (ctl("status")[0], ctl("status", "--wait", "5s")[0], clock.now) == (4, 0, 0)
+
+
 def test_the_check_of_a_service_that_cannot_run_is_still_waited_for(ctl, daemon, clock):
     daemon.backend.troubles = [check_trouble(), trouble_record("check", ["beta"], services=["web"])]
     code, _, err = ctl("status", "--wait", "5s")
