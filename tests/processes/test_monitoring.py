@@ -70,7 +70,7 @@ def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
     promtool("check", "metrics", text=metrics)
     assert f"{instances('up')} 1\n" in metrics
     (tmp_path / "rules").write_text(FILES[RULES])
-    assert "SUCCESS: 11 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
+    assert "SUCCESS: 13 rules found" in promtool("check", "rules", str(tmp_path / "rules"))
 
 
 @pytest.mark.parametrize(

@@ -82,8 +82,9 @@ def test_its_history_needs_the_rule(rule, monkeypatch):
 def test_each_rule_has_a_history_and_is_in_the_manual():
     named = [*holds.TOPIC_HOLDS, *holds.MESSAGE_HOLDS, holds.unsteady, *(rule for rule, _ in endings.ENDINGS)]
     names = [rule.__name__ for rule in named]
-    # Jobs need the daemon, so the histories for `settled` are in test_job_scenarios.py.
-    assert [name for name in names if name != "settled"] == [*RULES] and HOLDS.keys() <= decisions.RULES.keys()
+    # Jobs and checks need the daemon, so their histories are in test_job_scenarios.py and test_check_scenarios.py.
+    assert [name for name in names if name not in ("settled", "passed")] == [*RULES]
+    assert HOLDS.keys() <= decisions.RULES.keys()
     manual = (ROOT / "docs/reference/gossipd-handlers.7.md").read_text()
     assert [rule for rule in (*names, *decisions.RULES) if f"| **{rule}** |" not in manual] == []
 

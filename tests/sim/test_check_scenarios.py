@@ -13,6 +13,8 @@ from random import Random
 import pytest
 import trio
 
+from gossipd.core.alerting import endings
+from gossipd.core.serf import verdict_gossip
 from gossipd.model.health.episodes import MEMORY_S, QUIET_PAUSES
 from gossipd.model.members.stops import StopKind
 from tests.support.check_cluster import check_cluster
@@ -88,3 +90,25 @@ async def test_members_and_alerts_report_each_unit_exactly_while_it_is_failed(se
             await trio.sleep(QUIET_PAUSES * MEMORY_S)
             read_mails()
         assert cleared == alerted, story
+
+
+@in_virtual_time
+async def test_a_sender_that_has_lost_a_verdict_ends_its_alert_only_if_it_is_not_repeated(tmp_path, monkeypatch):
+    """Without push/pulls, as among Serf's agents, a member that restarts knows the failure only from its ledger."""
+    monkeypatch.setattr(verdict_gossip.VerdictGossip, "rows", lambda self, now: [])
+    for module in verdict_gossip, endings:
+        monkeypatch.setattr(module, "REPEAT_S", 100.0)
+    async with check_cluster(tmp_path, size=2) as cluster:
+        cluster.reload(2)
+        cluster.print(2, "units", "CRITICAL - a.service")
+        assert len(await cluster.news()) == 1
+        await cluster.stop(1, StopKind.REBOOT)
+        cluster.boot(1)
+        assert await cluster.news(300) == []
+        for number in 1, 2:
+            await cluster.stop(number, StopKind.REBOOT)
+        cluster.erase(2)
+        cluster.print(2, "units")
+        cluster.boot(1, 2)
+        assert await cluster.news(190) == []
+        assert await cluster.news(60) == ['All clear: n2 no longer reports "check units is critical: a.service"']
