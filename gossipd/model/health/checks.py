@@ -17,10 +17,11 @@ ALERTS = "alerts:"
 """With the key of a `trouble` handler, this is the subject of a verdict about its path. It is no check."""
 
 # Digits after a letter or a slash are part of a name, as in sda1, /data/2 or worker@3, and so is an IP address.
-_DIGITS = r"(?<![^\s(\[<>=:,;~$])[-+]?\d++(?:\.\d++)?+(?:(?:[-,:/T]|e[-+])\d++(?:\.\d++)?+){0,8}+"
+# Repetitions are bounded instead of possessive, because Python 3.11.2 gets possessive groups wrong.
+_DIGITS = r"(?<![^\s(\[<>=:,;~$])[-+]?\d+(?:\.\d+)?(?:(?:[-,:/T]|e[-+])\d+(?:\.\d+)?){0,8}"
 _UNIT = r"(?i:[kmgtp]?i?B|byte|m?s|sec|second|min|minute|h|hour|day|week|month|year)s?"
 _END = r"(?![\w@/-]|\.\w)"
-_NUMBER = rf"{_DIGITS}(?: {_UNIT}|(?:[A-Za-z%°µ]++\d*+(?:\.\d++)?+)*+)(?:/s)?{_END}"
+_NUMBER = rf"{_DIGITS}(?: {_UNIT}|[A-Za-z%°µ][\w%]{{0,15}}(?:\.\d+[a-z]*)?)?(?:/s)?{_END}"
 _PART = re.compile(rf"{_NUMBER}|(?P<word>[^\s()\[\]<>=:,;'\"]+)")
 
 
