@@ -98,6 +98,7 @@ def test_the_journal_says_that_a_silence_has_held_an_alert(web1):
     section = section_of("monitoring.md", r"Why was there no alert\?")
     (command,) = re.findall(r"^journalctl .*", section, re.MULTILINE)
     (line,) = re.findall(r"`(alert held .*?)`", section)
+    web1.run("gossipctl tags set service:shop=80")
     assert "added silence" in web1.output("gossipctl silence add --service shop --for 1h --reason test")
     web1.run("gossipctl tags set service:shop=80:down:refused")
     try:
