@@ -26,7 +26,7 @@ KEPT_S = 3600.0
 NUMBER_MAX = 2**53
 CRITICAL_SUFFIX = "/critical"
 
-_ID = re.compile(r"([a-z0-9:-]{1,64})/[a-z0-9]{1,16}")
+_ID = re.compile(r"[a-z0-9:-]{1,64}/[a-z0-9]{1,16}")
 
 
 class Verdict(NamedTuple):

@@ -54,7 +54,7 @@ class SharedLog:
     def write(self, kind: str, text: str, now: float, out: list[Effect]) -> None:
         self.write_locally(kind, text)
         if self._sent[kind].take(now):
-            self._send(kind, to_bytes(text)[:TEXT_BYTES_MAX], now, out)
+            self.send(kind, to_bytes(text)[:TEXT_BYTES_MAX], now, out)
 
     def change_job(self, name: str, news: JobState, now: float, out: list[Effect]) -> None:
         """Merge a change into the job table, and broadcast it if it is one."""
@@ -66,9 +66,10 @@ class SharedLog:
         """Broadcast as many of the `unsent_rows` as the rate allows."""
         while self.unsent_rows and self._rows_sent.take(now):
             name = next(iter(self.unsent_rows))
-            self._send(JOB_STATE, encode_row(name, self.unsent_rows.pop(name)), now, out)
+            self.send(JOB_STATE, encode_row(name, self.unsent_rows.pop(name)), now, out)
 
-    def _send(self, kind: str, text: bytes, now: float, out: list[Effect]) -> None:
+    def send(self, kind: str, text: bytes, now: float, out: list[Effect]) -> None:
+        """Broadcast one message. The caller limits the rate."""
         with suppress(CommandError):  # The settings may allow no query of this size.
             self._queries.send(StartQuery(PING), _ignore, _ignore, now, out, log=b"%b %b" % (kind.encode(), text))
 

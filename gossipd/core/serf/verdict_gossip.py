@@ -8,20 +8,18 @@ spread out, and all of them together keep to one rate.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 from math import inf
 
 from gossipd.core.checks.table import KEPT_S, Verdict, VerdictTable
-from gossipd.core.commands import StartQuery
 from gossipd.core.effects import Effect
-from gossipd.core.serf.messages import PING, QueryMessage
-from gossipd.core.serf.queries.sender import Queries
+from gossipd.core.serf.messages import QueryMessage
 from gossipd.core.serf.shared import Component, SharedState
+from gossipd.core.serf.shared_log import SharedLog
 from gossipd.core.timers import TokenBucket
-from gossipd.errors import CommandError
 from gossipd.model.health.checks import CheckState
 
-VERDICTS = b"verdicts "
+KIND = "verdicts"
+VERDICTS = f"{KIND} ".encode()  # "Log" begins with this.
 MESSAGE_BYTES_MAX = 600  # Further rows are added to a broadcast only up to this size, so that it fits a query.
 MESSAGES_PER_S = 2.0
 MESSAGES_AT_ONCE = 100
@@ -32,10 +30,10 @@ REPEAT_S = KEPT_S / 4  # Push/pulls alone would not do where most members are Se
 
 
 class VerdictGossip(Component):
-    def __init__(self, shared: SharedState, queries: Queries) -> None:
+    def __init__(self, shared: SharedState, shared_log: SharedLog) -> None:
         super().__init__(shared)
         self.table = VerdictTable(self._local_name)
-        self._queries = queries
+        self._shared_log = shared_log
         self._rate = TokenBucket(MESSAGES_PER_S, MESSAGES_AT_ONCE)
         self._sent_at = -inf
 
@@ -72,8 +70,7 @@ class VerdictGossip(Component):
         self._sent_at = now
         while self.table.unsent and self._rate.take(now):
             if rows := self._take_rows(now):
-                with suppress(CommandError):  # The settings may allow no query of this size.
-                    self._queries.send(StartQuery(PING), _ignore, _ignore, now, out, log=VERDICTS + b"\n".join(rows))
+                self._shared_log.send(KIND, b"\n".join(rows), now, out)
         self._schedule(now)
 
     def _take_rows(self, now: float) -> list[bytes]:
@@ -86,7 +83,3 @@ class VerdictGossip(Component):
                 rows.append(row)
             del self.table.unsent[id]
         return rows
-
-
-def _ignore(answer: object, now: float, out: list[Effect]) -> None:
-    pass

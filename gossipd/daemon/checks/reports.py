@@ -53,7 +53,7 @@ class CheckReports:
 
     def _own_reports(self) -> list[CheckReport]:
         failing = {verdict.subject for verdict in self._engine.node.verdicts.own_failures()}
-        return sorted(one._replace(is_trouble=one.name in failing) for source in self._sources for one in source())
+        return [one._replace(is_trouble=one.name in failing) for source in self._sources for one in source()]
 
     def _respond(self, request: SharedLedger) -> SharedLedger:
         reports = self._own_reports()

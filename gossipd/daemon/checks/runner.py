@@ -95,13 +95,14 @@ class CheckRunner:
         is_stopping = engine.life.end_requested.is_set() or pending_shutdown().state is ShutdownState.QUEUED
         if is_stopping and state is not CheckState.OK:
             return  # What the check watches may have been stopped already.
-        known = [failure[:2] for failure in failures.confirmed]
+        known = [failure[:2] for failure in self._verdicts.of(check.name)]
         failing = [] if state is CheckState.OK else lines
         failures.update(failing, runs, (runs - 1 - EARLY_SHARE) * _retry_s(check), began_at)
-        self._verdicts.replace(check.name, failures.confirmed)
+        confirmed = failures.confirmed
+        self._verdicts.replace(check.name, confirmed)
         text = "\n".join(excerpt(line.text) for line in lines)
         self._reports[check.name] = CheckReport(check.name, state, text, engine.wall(began_at), output=output)
-        if any(failure[:2] not in known for failure in failures.confirmed):
+        if any(failure[:2] not in known for failure in confirmed):
             log.warning("check failed name=%s state=%s output=%r", check.name, state, output[-DETAIL_LENGTH_MAX:])
 
 

@@ -10,9 +10,12 @@ their paths by themselves, which causes no more messages than if the administrat
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from math import inf
 
+from gossipd.core.alerting.incidents import Incident
+from gossipd.core.alerting.topics import CONTACT
 from gossipd.core.checks.failures import Failure
 from gossipd.core.serf.tags import has_once_tag
 from gossipd.daemon.engine import Engine
@@ -72,9 +75,12 @@ class PathState:
             self.excuse()
             self._verdicts.replace(self._subject, [Failure("failed", CheckState.WARNING, fault.reason)], fault.advice)
 
-    def note_idle(self, was_missed: bool, now: float) -> None:
-        """Note that no message waits. `was_missed` says whether an incident has the loss of this node."""
-        if self._doubtful_failure and not was_missed:
+    def note_idle(self, incidents: Iterable[Incident], now: float) -> None:
+        """Note that no message waits. The open `incidents` show whether the others have missed this node."""
+        if not self._doubtful_failure:
+            return
+        topics = (fact.topic for incident in incidents for fact in incident.facts)
+        if not any(one.member == self._engine.node.name and one.aspect in CONTACT for one in topics):
             self._retest_at = now + self._retest_s
         self.excuse()
 
