@@ -133,7 +133,7 @@ def _report_to_user(arguments: Arguments, wait: _Wait) -> int:
     if decisive.is_well:
         if report.without_checks().has_trouble:
             warn(OLD_TROUBLES)
-        if any(trouble.check for trouble in report.troubles):
+        if report.without_checks().troubles != report.troubles:
             warn(CHECK_TROUBLES)
         return Exit.OK
     wait.warn_of_timeout()

@@ -218,6 +218,7 @@ def test_a_check_is_shown_but_not_waited_for(ctl, daemon, clock, state, options,
 def test_a_failed_alert_is_not_waited_for_either(ctl, daemon, clock):
     daemon.backend.troubles = [trouble_record("alert", ["beta"])]
     assert (ctl("status")[0], ctl("status", "--wait", "5s")[0], clock.now) == (4, 0, 0)
+    assert "not waiting for" in ctl("status", "--wait", "5s")[2]
 
 
 def test_the_check_of_a_service_that_cannot_run_is_still_waited_for(ctl, daemon, clock):
