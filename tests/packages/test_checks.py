@@ -227,7 +227,7 @@ def beats_until(machine, state):
     """Let the heartbeat run until it has this state, and return how many requests have arrived meanwhile."""
     before = machine.output("cat /root/requests").count("GET /?KEY")
     if not IS_SOAK:
-        machine.wait("gossipctl jobs run heartbeat", SOON_S)
+        machine.run("gossipctl jobs run heartbeat")
     machine.wait(f"gossipctl jobs | grep '^heartbeat  *{state} '", 2 * SOON_S)
     return machine.output("cat /root/requests").count("GET /?KEY") - before
 

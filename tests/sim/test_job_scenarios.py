@@ -17,7 +17,7 @@ from gossipd.core.jobs.states import LOST_S
 from gossipd.model.health.episodes import MEMORY_S, QUIET_PAUSES
 from gossipd.model.health.jobs import TROUBLED
 from gossipd.model.members.stops import StopKind
-from tests.support.job_cluster import job_cluster
+from tests.support.job_cluster import job_cluster, scheduled
 from tests.support.slow import sized
 from tests.support.virtual import in_virtual_time
 
@@ -102,3 +102,10 @@ def has_open_alert(cluster):
         elif any(group["cause"] == "job" for group in mail["groups"]):
             open_ids.add(mail["id"])
     return bool(open_ids)
+
+
+@in_virtual_time
+async def test_a_job_is_known_as_soon_as_a_reload_has_added_it(tmp_path):
+    async with job_cluster(tmp_path, size=2) as cluster:
+        cluster.reload(1, *cluster.handlers[1], scheduled(name="report"))
+        assert cluster.record(1, "report")["Schedule"] == "*/5 * * * *"

@@ -86,6 +86,9 @@ class JobKeeper:
     def set_handlers(self, handlers: Sequence[Handler]) -> None:
         self._handlers = {one.once: one for one in handlers if one.unique}
         self._ever_had |= self._handlers.keys()
+        for name, handler in self._handlers.items():
+            if self.loaded.is_set() and name not in self._limits:  # A client may ask for it right after the reload.
+                self._publish(name, handler)
         self.wake()
 
     def wake(self) -> None:
