@@ -143,6 +143,13 @@ def system_log(monkeypatch: Any) -> list[str]:
     return messages
 
 
+@pytest.fixture(autouse=True)
+def free_rebuilds(monkeypatch: Any) -> None:
+    """Keep real CPU time out of virtual time. The daemon paces these rebuilds by what the last one has cost."""
+    for module in ("services.catalog", "dns.current_zones"):
+        monkeypatch.setattr(f"gossipd.daemon.{module}.thread_time", float)
+
+
 @pytest.fixture
 def central_europe() -> Iterator[None]:
     """Set the local time zone."""

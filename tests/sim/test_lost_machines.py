@@ -14,12 +14,6 @@ BEFORE = f"wait {LOST_AFTER_S - 5}"
 AFTER = f"wait {LOST_AFTER_S + 3 * REVIEW_S}"
 
 
-@pytest.fixture(autouse=True)
-def free_rebuilds(monkeypatch):
-    for module in ("services.catalog", "dns.current_zones"):
-        monkeypatch.setattr(f"gossipd.daemon.{module}.thread_time", float)
-
-
 def play(history, fleet=None):
     """Apply the steps. Only c has the service db. `dark` and `refuse` change a machine whose daemon is not running."""
     fleet = fleet or Fleet(new_world(1))

@@ -125,12 +125,7 @@ class Bench(Cluster):
 
 @asynccontextmanager
 async def running(*members, served=(), not_ready="", snapshot="", listener=None, **settings):
-    with (
-        trio.fail_after(5000),
-        patch("gossipd.daemon.api.labels.in_thread", call_without_thread),
-        patch("gossipd.daemon.dns.current_zones.thread_time", float),
-        patch("gossipd.daemon.services.catalog.thread_time", float),
-    ):
+    with trio.fail_after(5000), patch("gossipd.daemon.api.labels.in_thread", call_without_thread):
         async with trio.open_nursery() as nursery:
             bench = Bench(nursery, members, served, not_ready)
             section = ApiSection(**settings)

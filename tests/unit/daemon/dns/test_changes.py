@@ -33,12 +33,6 @@ HOSTS = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "fd00::1"]
 NODES = ["a", "b.x", "e", "x", "addr", *(f"{port}{pack_ip(host).hex()}.addr" for host in HOSTS for port in ("", "80."))]
 
 
-@pytest.fixture(autouse=True)
-def free_updates(monkeypatch):
-    monkeypatch.setattr(current_zones, "thread_time", float)
-    monkeypatch.setattr(catalog, "thread_time", float)
-
-
 def current(cluster, **settings):
     return current_zones.CurrentZones(cluster, cluster.catalog, cluster, DnsSection(**settings))
 

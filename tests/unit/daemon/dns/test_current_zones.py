@@ -21,13 +21,6 @@ ONE, TWO, THREE = providers(3)
 ALONE = "another member is found"
 
 
-@pytest.fixture(autouse=True)
-def free_rebuilds(monkeypatch):
-    """Keep the real CPU time of a rebuild out of virtual time."""
-    monkeypatch.setattr(current_zones, "thread_time", lambda: 0.0)
-    monkeypatch.setattr(catalog, "thread_time", lambda: 0.0)
-
-
 def current(cluster):
     return CurrentZones(cluster, cluster.catalog, cluster, DnsSection())
 
