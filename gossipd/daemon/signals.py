@@ -46,7 +46,7 @@ def on_signal(engine: Engine, number: signal.Signals, leave: LeaveSection, retur
         kind = stop_kind() if returns else StopKind.NONE
         until = " until the next start" if returns else ""
         log.info("%s: leaving the cluster%s%s", number.name, until, f" stop={kind}" if kind else "")
-        _leave_and_log(engine, Leave(returns, kind, leave.reboot_timeout_s if kind is StopKind.REBOOT else 0.0))
+        _leave_and_log(engine, Leave(returns, kind, leave.reboot_timeout_s))
     else:
         log.info(
             "%s: stopping without leaving; other members will mark this node failed unless it returns soon", number.name

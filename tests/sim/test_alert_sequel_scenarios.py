@@ -214,3 +214,25 @@ def test_an_outage_that_has_ended_while_its_witness_was_off_gets_an_upper_bound(
 def test_a_reinstalled_member_that_has_met_only_a_leaving_one_has_not_found_its_cluster():
     history = "new a b c; wait 60; kill b; kill c; wait 90; leave a; reinstall c; wait 12; wait 70"
     assert check_alerts(history, seed=724657)["8 in time"]
+
+
+@pytest.mark.parametrize(
+    ("steps", "subjects"),
+    [
+        ("reboot a; wait 5; reboot b; wait 5; reboot d; start a; wait 100; start b; wait 100; start d; wait 99", []),
+        ("reboot a; wait 5; reboot b d; wait 5; start a; wait 100; start b; wait 100; start d; wait 99", []),
+        ("reboot a b d; wait 9; start a b; wait 200; start d; wait 99", []),
+        ("poweroff a; wait 5; poweroff b d; wait 9; start a; wait 100; start b d; wait 99", []),
+        ("reboot a; wait 5; reboot b; wait 5; reboot d; wait 5; start a b; wait 310", ["d: gossipd is not running"]),
+        ("reboot a; wait 5; reboot b; wait 5; reboot d; start a; wait 400", ["b, d: have not returned from a reboot"]),
+        ("mail b d; reboot a; wait 5; cut b; wait 20; start a; wait 40", ["b: not seen since a started"]),
+        ("reboot a; wait 9; start a; wait 20; cut b d; wait 45", ["a has lost contact with b and d"]),
+        ("reboot a; wait 9; start a; wait 20; cut a b d; start a; wait 45", ["a has lost contact with b and d"]),
+        ("stop_daemon a; wait 5; cut b d; start a; wait 45", ["a has lost contact with b and d"]),
+    ],
+)
+def test_after_its_own_shutdown_a_member_waits_only_for_those_that_may_be_booting_too(steps, subjects, monkeypatch):
+    for module in "fleet", "alert_promises":
+        monkeypatch.setattr(f"tests.sim.histories.{module}.REBOOT_TIMEOUT_S", 300.0)
+    mails = fleet_after(f"new a b d; wait 25; {steps}").promises.mails
+    assert [mail.document["summary"].removeprefix("Trouble: ").partition(";")[0] for mail in mails] == subjects

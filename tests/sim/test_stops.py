@@ -15,12 +15,6 @@ from tests.sim.histories.model import REBOOT_TIMEOUT_S
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(autouse=True)
-def free_rebuilds(monkeypatch):
-    for module in ("services.catalog", "dns.current_zones"):
-        monkeypatch.setattr(f"gossipd.daemon.{module}.thread_time", float)
-
-
 def observer_after(history):
     """Return the process of c. The service web is on a, b and d."""
     fleet = Fleet(new_world(1))
@@ -108,3 +102,8 @@ def test_a_member_that_is_forgotten_just_after_a_restart_leaves_no_outage_and_no
     fleet.forget("a", "c")
     fleet.wait(5)
     assert process.troubles() == [] and process.in_dns("db") == {}
+
+
+@pytest.mark.parametrize(("kind", "timeout_s"), [("reboot", REBOOT_TIMEOUT_S), ("poweroff", 0), ("stop_daemon", 0)])
+def test_only_a_reboot_announces_a_timeout(kind, timeout_s):
+    assert observer_after(f"{kind} a; wait 5").node.member("a").last_stop.timeout_s == timeout_s

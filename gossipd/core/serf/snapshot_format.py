@@ -29,7 +29,8 @@ gossipd adds these lines, which Serf skips as comments:
     # stopped: NAME HEX         The metadata of a member that stopped for a while.
     # missing: NAME HEX         The metadata of a missing member.
     # status: NAME N            The Lamport time of the last intent about a member.
-    # stop: NAME N,KIND,N       The Lamport time and the kind of a member's leave, and its timeout in seconds.
+    # stop: NAME N,KIND,N       The Lamport time and the kind of a member's leave, and its timeout in seconds. The
+                                node has such a line for itself if its machine was shut down.
     # pruned: HEX TIME N        The name of a forgotten member, and when that was in Unix seconds and in Lamport time.
     # cluster: NAME             The value of `network.cluster` from here on. If it replaces another name, the lines
                                 above do not count. Adding or removing a name changes nothing else, so that a running

@@ -78,7 +78,7 @@ def test_a_leave_by_signal_is_permanent_only_for_serf_agent(returns):
     engine, commands = an_engine(), []
     engine.node.on_command = lambda command, id: commands.append(command) or []
     on_signal(engine, INT, LeaveSection(), returns=returns)
-    assert commands == [Leave(returns)]
+    assert commands == [Leave(returns, reboot_timeout_s=600)]
 
 
 OWN_JOB = "412 gossipd.service    stop  running\n"
@@ -104,7 +104,7 @@ def test_the_jobs_of_systemd_decide_the_kind_of_a_stop(tmp_path, monkeypatch, jo
     engine, commands = an_engine(), []
     engine.node.on_command = lambda command, id: commands.append(command) or []
     on_signal(engine, INT, LeaveSection())
-    assert commands == [Leave(True, kind, 600 if kind == "reboot" else 0)]
+    assert commands == [Leave(True, kind, 600)]
 
 
 def test_a_leave_that_the_core_refuses_stops_the_daemon():
@@ -150,4 +150,4 @@ async def test_sighup_reloads_until_the_shutdown_begins():
     commands = []
     engine.node.on_command = lambda command, id: commands.append(command) or []
     await run_signals(engine, signals(), Settings(Config(), dict), reloader)
-    assert (reloads, state(engine.life), commands) == ([""], LEAVES, [Leave(returns=True)])
+    assert (reloads, state(engine.life), commands) == ([""], LEAVES, [Leave(True, reboot_timeout_s=600)])
