@@ -16,7 +16,7 @@ B_IS_DOWN = "Trouble: b: its machine or its network is down"
 HOLDS = {
     "silenced": ("silence a 100 c; wait 2; cut c; wait 50", {}),
     "drained": ("drain a; wait 5; cut a; wait 50", {}),
-    "rebooted": ("reboot a; wait 5; reboot b c; wait 5; start a; wait 44", {}),
+    "rebooted": ("reboot a c; wait 5; reboot b; wait 5; start a c; wait 44", {}),
     "starting": ("new d; service d; wait 50", {}),
     "restarted": (
         "mail *; service c; wait 40; cut a b c; service c; start a b c; wait 1; service c; mail; wait 35",

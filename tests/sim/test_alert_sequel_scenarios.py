@@ -228,11 +228,15 @@ def test_a_reinstalled_member_that_has_met_only_a_leaving_one_has_not_found_its_
         ("mail b d; reboot a; wait 5; cut b; wait 20; start a; wait 40", ["b: not seen since a started"]),
         ("reboot a; wait 9; start a; wait 20; cut b d; wait 45", ["a has lost contact with b and d"]),
         ("reboot a; wait 9; start a; wait 20; cut a b d; start a; wait 45", ["a has lost contact with b and d"]),
+        ("new e; wait 9; reboot a b; wait 5; reboot d e; wait 9; start a b; wait 250", []),
+        ("reboot a b; wait 5; cut d; wait 5; start a b; wait 310", ["d: not seen since a started"]),
+        ("new c; wait 9; reboot a; wait 5; reboot b c d; wait 5; start a; wait 45", ["db may be unavailable"]),
         ("stop_daemon a; wait 5; cut b d; start a; wait 45", ["a has lost contact with b and d"]),
     ],
 )
 def test_after_its_own_shutdown_a_member_waits_only_for_those_that_may_be_booting_too(steps, subjects, monkeypatch):
     for module in "fleet", "alert_promises":
         monkeypatch.setattr(f"tests.sim.histories.{module}.REBOOT_TIMEOUT_S", 300.0)
+    monkeypatch.setattr("gossipd.core.serf.members.departure_records.SAMPLE_MAX", 1)
     mails = fleet_after(f"new a b d; wait 25; {steps}").promises.mails
     assert [mail.document["summary"].removeprefix("Trouble: ").partition(";")[0] for mail in mails] == subjects
