@@ -159,6 +159,15 @@ def test_an_upgrade_causes_no_event_and_removing_the_package_stops_the_service(c
     web2.run("systemctl is-enabled gossipd-resolved")
 
 
+def test_gossipctl_finds_msgpack_in_another_directory_than_its_own(cluster):
+    web1 = cluster.machines["web1"]
+    web1.write("/etc/gossipd/long.toml", '[[handler]]\non = ["query:long"]\nrun = "seq 10000"\n')
+    web1.run("systemctl reload gossipd")
+    assert "msgpack" not in web1.run("ls $(dirname $(rpm -ql python3-gossipd | grep -m1 '/gossipd$'))")
+    output = web1.run("python3 -IS -X importtime /usr/bin/gossipctl query long --node web1 2>&1").split()
+    assert "10000" in output and "msgpack._cmsgpack" in output
+
+
 def test_an_upgrade_that_refuses_the_settings_leaves_the_old_daemon_running(cluster):
     web1 = cluster.machines["web1"]
     before = main_pid(web1)
