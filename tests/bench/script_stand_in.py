@@ -30,13 +30,13 @@ from gossipd.core.serf.queries.repeats import reminded_id
 from gossipd.core.serf.queries.results import RUNNING_INTERVAL_S
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.codec import decode, encode
-from gossipd.core.wire.messages import PING, SUSPECT, USER, Ack, Ping, PushPullEntry, User
+from gossipd.core.wire.messages import SUSPECT, USER, Ack, Ping, PushPullEntry, User
 from gossipd.core.wire.stream import StreamDecoder, encode_user, seal_stream
 from gossipd.daemon.gossip.exchange import read_message
 from gossipd.daemon.system.process_limits import raise_file_limit
 from gossipd.errors import WireError
 from gossipd.model.commands.live_output import Piece, decode_piece_request
-from tests.bench.stand_in import IP_PKTINFO, StandIn
+from tests.bench.stand_in import IP_PKTINFO, RELAYED_SEQ_MIN, StandIn
 from tests.support.processes import die_with_parent
 
 TAIL_BYTES = 700  # The end of a long output that travels in the result's packet.
@@ -125,16 +125,16 @@ class ScriptStandIn(StandIn):
                     self.counts.suspicions += 1
                 elif part[0] == USER:
                     if isinstance(query := serf.decode(part[1:]), serf.QueryMessage):
-                        token.run_sync_soon(self._receive, query, self._names[unpack_ip(ancillary[0][2][-4:])])
-                elif isinstance(message := decode(part), Ping) and part[0] == PING:
-                    self._udp.sendmsg([self._envelope.seal(encode(Ack(message.seq)), False)], ancillary, 0, source)
-                elif isinstance(message, Ack):
-                    self._pings.pop(message.seq, None)
+                        token.run_sync_soon(self._receive, query, self._receiver(ancillary))
+                elif isinstance(message := decode(part), Ack) and message.seq in self._pings:
+                    del self._pings[message.seq]
+                else:
+                    self._take_part_in_probe(self._udp, message, ancillary, source)
 
     def _ping(self, to: Address) -> None:
         """Ping the daemon until the process ends, and record the longest wait for an ack. A lost one keeps counting."""
         source = bytes(4) + socket.inet_aton(self._hosts[self.names[0]]) + bytes(4)  # This is a struct in_pktinfo.
-        for seq in range(1, 1 << 31):
+        for seq in range(1, RELAYED_SEQ_MIN):
             sent_at = self._pings[seq] = time.monotonic()
             ping = self._envelope.seal(encode(Ping(seq, "")), False)
             self._udp.sendmsg([ping], [(socket.IPPROTO_IP, IP_PKTINFO, source)], 0, to)
@@ -206,10 +206,10 @@ class ScriptStandIn(StandIn):
     # Streams
 
     async def _serve_stream(self, stream: trio.SocketStream) -> None:
-        """Reply to a fetch with the output of the member that was called, and to anything else with the list."""
+        """Reply to a fetch with the output of the member that was called, and to anything else as `StandIn` does."""
         try:
             request = await read_message(stream, StreamDecoder(self._envelope, dialled=False))
-            reply = self._push_pull
+            reply = self._reply(request)
             if is_fetch(request):
                 output = self._fetched(self._names[stream.socket.getsockname()[0]], request.payload.removeprefix(FETCH))
                 reply = seal_stream(self._envelope, encode_user(output), dialled=False)
