@@ -1,0 +1,30 @@
+"""The service that both products check: `python web_server.py PORT...`.
+
+It prints the monotonic time of each request, from which the benchmark knows when the next check is due.
+"""
+
+from __future__ import annotations
+
+import select
+import socket
+import sys
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+
+RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok"
+
+
+def serve(ports: Iterable[int]) -> None:
+    listeners = [socket.create_server(("", port), backlog=128) for port in ports]
+    while True:
+        for listener in select.select(listeners, [], [])[0]:
+            with suppress(OSError), listener.accept()[0] as client:
+                client.settimeout(1.0)
+                client.recv(4096)
+                client.sendall(RESPONSE)
+                print(time.monotonic(), flush=True)
+
+
+if __name__ == "__main__":
+    serve(map(int, sys.argv[1:]))
