@@ -60,6 +60,24 @@ def test_past_events_are_found_in_any_log_format_and_by_their_own_time(machine, 
         assert json.loads(logged)["text"].startswith("member-join name=json")
 
 
+def test_a_bound_splits_the_history_and_keeps_the_result_of_a_command_that_spans_it(machine):
+    key = machine.run("ssh-keygen -qN '' -C ann -t ed25519 -f ~/.ssh/id_ed25519; cat ~/.ssh/id_ed25519.pub")
+    machine.write("/etc/gossipd/signers", key)
+    machine.run("cp /usr/share/gossipd/examples/exec.toml /etc/gossipd/test.toml; systemctl start gossipd")
+    logged = "gossipctl events --since 1h --type silence"
+    script = f"gossipctl silence add --all --for 1h --reason test; until {logged}; do sleep 0.1; done"
+    machine.run(f"gossipctl exec --timeout {SOON_S} -- '{script}' && systemctl stop gossipd")
+    machine.wait("gossipctl events --since 1h | tail -1 | grep stopped", SOON_S)
+    entry = json.loads(machine.run("journalctl -o json -n 1 GOSSIPD_EVENT=silence"))
+    bound = f"@{int(entry['__REALTIME_TIMESTAMP']) / 1e6:.6f}"
+    before, after = (machine.run(f"gossipctl events {option} {bound}") for option in ("--until", "--since"))
+    assert "signed by ann (succeeded): gossipctl" in before and "root silenced" not in before, before
+    assert "root silenced" in after
+    whole = machine.run("gossipctl events --since @0")
+    assert whole.startswith(before) and machine.run("gossipctl events --until tomorrow") == whole
+    assert machine.finish("gossipctl events --until 1960-01-01")[0] == 3
+
+
 def test_a_user_who_may_not_read_the_journal_is_told_so(machine):
     machine.run("systemctl start gossipd")
     output = machine.output("gossipctl events --since 1h; echo $?", "ann")

@@ -83,6 +83,7 @@ def test_every_printed_time_is_read_back():
     ],
 )
 def test_a_time_that_cannot_be_read_whole_is_refused_by_name(ctl, machine, text):
-    for status, *words in (2, "silence", "add", "--all", "--until"), (1, "events", "--since"), (1, "web", "--since"):
+    past = (1, "events", "--since"), (1, "events", "--until"), (1, "web", "--since")
+    for status, *words in (2, "silence", "add", "--all", "--until"), *past:
         found, _, err = ctl(*words, text)
         assert found == status and f"{text!r} is not a time" in err

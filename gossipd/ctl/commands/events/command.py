@@ -1,4 +1,4 @@
-"""`gossipctl events`: follows the cluster's events, or with --since lists past ones from the journal."""
+"""`gossipctl events`: follows the cluster's events, or with --since or --until lists past ones."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from gossipd.ctl.cli.arguments import Arguments, UsageError, options_of
 from gossipd.ctl.commands.members.command import member_json, tags_text
 from gossipd.ctl.connection import connect, is_local_daemon
 from gossipd.ctl.event_lines import Change, ChangeFormatter, change_line, journal_change, line_head
-from gossipd.ctl.since import future_warning, since_option
+from gossipd.ctl.since import describe_period, future_warning, read_period
 from gossipd.ctl.text.output import CommandFailed, Exit, colors_wanted, json_line, warn
 from gossipd.ctl.text.payload import payload_json, payload_lines
 from gossipd.ctl.text.progress import Progress, exit_when_reader_closes
@@ -54,7 +54,7 @@ SHORT_CONNECTION_S = 1.0  # a connection that ends sooner counts as short
 def run(arguments: Arguments) -> int:
     """Print events until --count is reached, the command is interrupted or the daemon stops; return the exit status."""
     limit = arguments.integer("count", default=0, minimum=1, maximum=COUNT_MAX) or None
-    if arguments.text("since"):
+    if arguments.text("since") or arguments.text("until"):
         return _show_past_events(arguments, limit)
     use_color = colors_wanted()
     exit_when_reader_closes()
@@ -150,21 +150,22 @@ def _as_change(kind: str, member: Member) -> Change:
 
 
 def _show_past_events(arguments: Arguments, limit: int | None) -> int:
-    """Print the journal's events since --since, at most `limit` unless that is None, and return the exit status."""
+    """Print the journal's events from --since to --until, at most `limit` unless that is None; return the status."""
+    option = "--since" if arguments.text("since") else "--until"
     if not is_local_daemon(arguments):
         raise UsageError(
-            "option --since reads the journal of this machine: it cannot be combined with --rpc-addr or GOSSIPCTL_RPC"
+            f"option {option} reads the journal of this machine: it cannot be combined with --rpc-addr or GOSSIPCTL_RPC"
         )
-    kinds = _past_kinds(arguments)
+    kinds = _past_kinds(arguments, option)
+    start, end = read_period(arguments.text("since"), arguments.text("until"), time())
     if journal.lacks_journal_access(arguments):
         raise ClientError(journal.NO_ACCESS)
     count = 0
     size = None if arguments.json else terminal_size()
     formatter = ChangeFormatter(journal.TIME_FORMAT)
     try:
-        since = since_option(arguments.text("since"), time())
         with Progress(lambda: "reading the journal") as progress:
-            for entry in islice(history.as_history(history.read_journal(arguments, since, kinds=kinds)), limit):
+            for entry in islice(history.read_period(arguments, start, end, kinds), limit):
                 if size:
                     text = formatter.add(journal_change(*entry), size[0])
                 else:
@@ -172,7 +173,7 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
                 progress.print([text])
                 count += 1
     except FileNotFoundError:
-        raise ClientError("option --since needs journalctl, which is not installed") from None
+        raise ClientError(f"option {option} needs journalctl, which is not installed") from None
     except journal.UnreadableJournal:
         raise
     except ValueError:
@@ -182,20 +183,27 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
             sys.stdout.write(formatter.flush(size[0]))
             sys.stdout.write(note_on_cuts(DETAILS_ARE_CUT if formatter.has_cut else "", size[0], arguments))
     if not count:
-        warn(
-            future_warning(arguments.text("since"), time())
-            or "no matching event in this machine's journal; "
-            "if gossipd runs on another machine, run this there, and if it is not a service, see its own log"
-        )
+        warn(_explain_no_match(arguments.text("since"), start, end))
     return Exit.OK if count else Exit.NO_MATCH
 
 
-def _past_kinds(arguments: Arguments) -> tuple[str, ...]:
-    """Return the kinds of entries that --type selects. Raises UsageError."""
+def _explain_no_match(since: str, start: float | None, end: float | None) -> str:
+    """Return the warning for a period without events. `since` is the text from which `start` was read."""
+    if since and (warning := future_warning(since, time())):
+        return warning
+    period = "" if end is None else f" {describe_period(start, end)}"
+    return (
+        f"no matching event in this machine's journal{period}; "
+        "if gossipd runs on another machine, run this there, and if it is not a service, see its own log"
+    )
+
+
+def _past_kinds(arguments: Arguments, option: str) -> tuple[str, ...]:
+    """Return the kinds of entries that --type selects. Raises UsageError, which names the `option` of the period."""
     kinds = tuple(kind for text in arguments.texts("type") for kind in text.split(","))
     if unknown := set(kinds) - {*history.KINDS, ALL_KINDS}:
         raise UsageError(
-            f"option --since: the journal has no {min(unknown)} events, only {', '.join(history.KINDS)}"
+            f"option {option}: the journal has no {min(unknown)} events, only {', '.join(history.KINDS)}"
             + _suggest_kinds(arguments)
         )
     if arguments.json and not kinds:  # Programs may rely on each record being about members.

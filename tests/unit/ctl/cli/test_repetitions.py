@@ -11,7 +11,7 @@ from gossipd.ctl.cli.spec import COMMANDS
 RULES = {
     "adds": "check reload write node exclude tag type accept_outage ignore_job",
     "fails": "service input marker failed_for silence:node silence:check checks:node",
-    "warns": "rpc_socket rpc_addr address output_dir status name since members running:service",
+    "warns": "rpc_socket rpc_addr address output_dir status name since members running:service events:until",
     "replaces": "output timeout rpc_auth key batch pause wait warn_failed crit_failed for until reason uses ttl "
     "relay_factor bytes level count",
 }
