@@ -13,7 +13,9 @@ import sys
 import time
 import tomllib
 from contextlib import closing
+from datetime import datetime
 from http.client import HTTPConnection
+from math import inf
 
 import pytest
 
@@ -28,7 +30,7 @@ from tests.support.serf import replay
 EARLIER = ROOT / "tests/vectors/earlier"
 FIRST_KEY, SECOND_KEY = "AAECAwQFBgcICQoLDA0ODw==", "EBESExQVFhcYGRobHB0eHw=="
 AUTH_KEY = "secret"
-RECORDED_AT = {"0.2": 1798801098, "0.3": 1798954084, "0.4": 1799086504}  # when each state was complete
+RECORDED_AT = {"0.2": 1798801098, "0.3": 1798954084, "0.4": 1799086504, "0.5": 1799409872}  # Each state's end.
 
 
 def exit_status(line: str) -> int:
@@ -59,7 +61,8 @@ def test_settings_are_accepted(capfd, name):
 def test_every_setting_keeps_its_value(version):
     path = EARLIER / f"settings-{version}.toml"
     config = load([str(path)])
-    repeated = {"handler": config.handlers, "service": config.services}
+    jobs = [one for one in config.handlers if one.schedule]
+    repeated = {"handler": config.handlers, "service": config.services, "job": jobs, "check": config.checks}
     for section, content in tomllib.loads(path.read_text()).items():
         for index, table in enumerate(content if section in repeated else [content]):
             for key, written in table.items():
@@ -67,6 +70,7 @@ def test_every_setting_keeps_its_value(version):
                 if section in repeated:
                     value = getattr(repeated[section][index], setting.target or key)
                     value = dict(value) if key == "meta" else value
+                    value = 0.0 if value == inf else value  # A timeout of "0s" is no limit.
                 else:
                     value = config.value(section, key)
                 assert tomllib.loads(f"{key} = {setting.value_type.show(value)}") == {key: written}
@@ -264,3 +268,46 @@ def test_the_jobs_the_missing_services_and_the_withheld_member_of_0_4_are_restor
     assert after.withheld == before.withheld == {"old9"}
     assert after.leave_incarnation == before.leave_incarnation == 5
     assert not re.search(r"(?m)^\S+ (warning|error) .*(snapshot|state/)", agent.log_text())
+
+
+def test_the_job_the_failures_and_the_absent_members_of_0_5_are_restored(lab, monkeypatch):
+    agent, before = node_of("0.5", lab, monkeypatch)
+    assert {name: (time.is_lost, time.is_silent) for name, time in before.times.items()} == {
+        "db3": (False, False),
+        "db4": (True, False),
+        "db5": (False, True),
+    }
+    [job] = json.loads(agent.ctl("jobs", "--json")[1])["jobs"]
+    assert (job["name"], job["state"], job["last_success"]["member"]) == ("backup", "succeeded", "web1")
+    troubles = {one["cause"]: one for one in json.loads(agent.ctl("status", "--json")[1])["troubles"]}
+    ages_s = {cause: time.time() - datetime.fromisoformat(one["since"]).timestamp() for cause, one in troubles.items()}
+    assert "/srv is full" in troubles["check"]["reason"] and ages_s["check"] > 420
+    assert "deploy exited with status 3" in troubles["handler"]["reason"] and ages_s["handler"] > 40
+    agent.signal(signal.SIGTERM)
+    agent.wait_for_exit()
+    after = replay((lab.directory / "state/snapshot").read_bytes())
+    assert after.missing == before.missing != {} and after.times["db4"].is_lost
+    sources = json.loads((lab.directory / "state/snapshot.sources").read_text())
+    assert (sources["missing"], sources["files"]) == ({"shop": 8080}, {"shop": ["/nonexistent/shop.container"]})
+    assert not re.search(r"(?m)^\S+ (warning|error) .*(snapshot|state/)", agent.log_text())
+
+
+@pytest.mark.slow
+def test_the_open_alert_about_a_check_of_0_5_gets_its_all_clear(lab, monkeypatch):
+    alerts = lab.directory / "alerts"
+    alerts.touch()
+    (lab.directory / "repaired").touch()
+    agent, _ = node_of("0.5", lab, monkeypatch)
+    lab.gossipd("web2", key=FIRST_KEY, settings={"network": {"cluster": "shop"}}).start([agent.gossip])
+
+    def sent():
+        return {(alert["id"], alert["state"]) for alert in map(json.loads, alerts.read_text().splitlines())}
+
+    wait_until(lambda: ("c19e70bf60c184f5", "over") in sent(), lambda: f"the all-clear is among {sent()}", 120)
+
+
+def test_the_mdns_names_the_silence_of_a_check_and_the_repeated_run_of_0_5_are_read():
+    state = replay((EARLIER / "state/mdns-0.5/snapshot").read_bytes())
+    assert (state.mdns_names, state.named, state.warnings) == (("shop",), (("127.243.226.98", 7946),), [])
+    assert [(one.check, one.reason) for one in state.silences.values()] == [("smart", "new disk")]
+    assert [(run.event.name, run.event.attempt) for run in state.events.runs] == [("import", 1799409906813)]
