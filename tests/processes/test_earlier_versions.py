@@ -61,9 +61,13 @@ def test_settings_are_accepted(capfd, name):
 def test_every_setting_keeps_its_value(version):
     path = EARLIER / f"settings-{version}.toml"
     config = load([str(path)])
-    jobs = [one for one in config.handlers if one.schedule]
-    repeated = {"handler": config.handlers, "service": config.services, "job": jobs, "check": config.checks}
-    for section, content in tomllib.loads(path.read_text()).items():
+    repeated = {"handler": config.handlers, "service": config.services, "check": config.checks}
+    sections = tomllib.loads(path.read_text())
+    for job in sections.pop("job", ()):  # It becomes a handler.
+        [one] = [one for one in config.handlers if one.once == job["name"]]
+        assert (one.schedule, one.script) == (f"{job['schedule']} {job['timezone']}", job["run"])
+        assert (one.user, [*one.needs], f"{one.timeout_s / 3600:g}h") == (job["user"], job["needs"], job["timeout"])
+    for section, content in sections.items():
         for index, table in enumerate(content if section in repeated else [content]):
             for key, written in table.items():
                 setting = TABLES[section][key]
