@@ -309,3 +309,11 @@ async def test_a_script_that_may_not_be_signalled_is_abandoned_and_counts_as_kil
     finally:
         os.kill(child.pid, signal.SIGKILL)
     assert (result.status, result.timed_out) == (-signal.SIGKILL, True)
+
+
+@in_real_time
+async def test_the_input_is_released_once_it_is_written():
+    stdin = bytearray(b"input")
+    script = ScriptProcess("cat", ENVIRONMENT, stdin)
+    stdin.clear()  # This raises BufferError while a view of it exists.
+    assert (await script.finish(TIMEOUT_S, lambda: None)).output == b"input"
