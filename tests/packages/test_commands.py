@@ -171,6 +171,16 @@ def test_a_copy_keeps_the_owner_and_follows_a_users_link_only_to_that_users_file
     assert lb.run(f"cd ~{USER}; cat own /root/kept; stat -c '%U:%G %a' own") == f"new\nold\n{USER}:{USER} 640\n"
 
 
+def test_a_large_file_arrives_whole_and_is_logged_as_one_command(fleet):
+    made = "head -c 4000000 /dev/urandom >large && gossipctl copy --node 'lb,web1' large /root/ >/dev/null"
+    status, digest = fleet.type(f"{made} && sha256sum <large")[:2]
+    assert status == 0
+    for name in "lb", "web1":
+        machine = fleet.site.machines[name]
+        assert machine.run("sha256sum </root/large").split() == digest.split()
+        assert "copy, piece" not in machine.run("journalctl -u gossipd-handlers")
+
+
 def test_a_checked_copy_keeps_sudo_working_and_its_backup_grants_nothing(fleet):
     def copy(rule: str) -> int:
         options = "--node web1 --backup --check 'visudo -cf {}'"

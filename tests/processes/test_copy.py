@@ -7,6 +7,7 @@ import shlex
 import shutil
 import sys
 from base64 import b64encode
+from math import inf
 from pathlib import Path
 from random import Random
 
@@ -19,6 +20,7 @@ from gossipd.ctl.text import progress
 from gossipd.model.commands import copy_script
 from gossipd.model.commands.copy_script import FILE_BYTES_MAX
 from tests.processes import test_rolling
+from tests.support.processes import wait_until
 from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
@@ -109,6 +111,65 @@ def test_a_small_file_is_one_query_and_batches_share_the_signatures_of_a_large_o
     assert (code, len(signatures), err.count("3 more signatures")) == (0, 5, 1)
     assert all(f"sending piece {number} of 2" in "".join(drawn) for number in (1, 2))
     assert all(path.read_bytes() == content for path in paths)
+
+
+@pytest.mark.parametrize(("first_s", "count"), [(0, 4), (0.5, 4), (0.6, 3), (1, 2), (1.1, 1), (100, 1)])
+def test_fewer_pieces_are_under_way_after_a_slow_first_one(first_s, count):
+    assert copy_pieces.pieces_at_once(first_s) == count
+
+
+@pytest.fixture
+def held_pieces(paths, monkeypatch):
+    """Make web1 hold its later pieces until the file `go` exists. Each first adds a character to the returned file."""
+    monkeypatch.setattr(copy_pieces, "UNDER_WAY_S", inf)
+    (held := paths[0].with_name("held")).touch()
+    hook = "printf x >>held; for i in $(seq 600); do [ ! -e go ] || break; sleep 0.1; done"
+    before_second_piece(monkeypatch, lambda: paths[0].with_name("hook").write_text(hook))
+    return held
+
+
+def when_four_pieces_are_held(monkeypatch, held, action):
+    """Run `action` before the results of the second piece are read, and then release the pieces."""
+    confirm = copy_pieces.PieceSender._confirm
+
+    def delayed(self, number, sent):
+        if number == 2:
+            wait_until(lambda: held.read_text() == "xxxx", "web1 has four pieces")
+            action()
+            held.with_name("go").touch()
+        confirm(self, number, sent)
+
+    monkeypatch.setattr(copy_pieces.PieceSender, "_confirm", delayed)
+
+
+def test_four_pieces_are_under_way_at_once(ctl, paths, held_pieces, signatures, monkeypatch):
+    content = source(7 * PIECE_BYTES)
+    signed = []
+    when_four_pieces_are_held(monkeypatch, held_pieces, lambda: signed.append(len(signatures)))
+    assert (copy(ctl)[0], signed) == (0, [1 + 1 + 4])
+    assert all(path.read_bytes() == content for path in paths)
+
+
+def test_all_pieces_under_way_are_resumed_after_one_reconnection(lab, ctl, paths, held_pieces, monkeypatch):
+    def restart():
+        senders[0].client.stats()  # It reads the acknowledgements.
+        with lab.agents["lb"].quick_restart(join=[lab.agents["web1"].gossip]):
+            lab.agents["lb"].kill()
+
+    senders = []
+    reconnections = []
+    start_piece = copy_pieces.PieceSender._start_piece
+
+    def noting_start(self, *arguments):
+        senders.append(self)
+        self.on_reconnect = reconnections.append
+        return start_piece(self, *arguments)
+
+    monkeypatch.setattr(copy_pieces.PieceSender, "_start_piece", noting_start)
+    content = source(7 * PIECE_BYTES)
+    when_four_pieces_are_held(monkeypatch, held_pieces, restart)
+    assert ctl("copy", "--node=web1", "file", "~/")[0] == 0
+    assert (len(reconnections), paths[0].read_bytes() == content) == (1, True)
 
 
 def test_a_member_that_loses_its_pieces_fails_alone_and_is_resumed(ctl, paths):

@@ -5,23 +5,29 @@ then the command that installs it. To `run_signed`, `run_in_batches` and the rec
 in which each member has one result: that of the step at which it has left the series.
 
 Each batch gets its own series, so nothing waits on a member during a pause. The signatures name the same members as
-that of the offer, and are therefore used again for the next batch. Only one piece is under way at a time, which keeps
-the copy far from the daemons' limits on blobs and on waiting queries.
+that of the offer, and are therefore used again for the next batch.
+
+The first piece goes alone, because it creates the stage. After it, a few are under way at once, so that signing,
+fetching, verifying and the members' shells overlap. Their number stays far from the daemons' limits on blobs and on
+waiting queries. A slow first piece reduces it: the network is then the limit, and fetches that share it would time out.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from copy import copy as shallow_copy
+from time import monotonic
 
 from gossipd.base.text import to_bytes, to_text
-from gossipd.client.blocking import Answer, Client, ClientError, Query
+from gossipd.client.blocking import Answer, Client, ClientError, ConnectionLost, Query
 from gossipd.client.operations.arrivals import Receiver
 from gossipd.client.operations.query_progress import Observer
-from gossipd.client.operations.query_sender import QueryResult, QuerySender, Request
+from gossipd.client.operations.query_sender import QueryResult, QuerySender, Request, SentQuery
 from gossipd.client.operations.signing import Signer
 from gossipd.client.operations.signing_errors import SigningError
 from gossipd.model.commands.copy_script import (
+    PIECES_AT_ONCE_MAX,
     STAGE_IDLE_S,
     Copy,
     CopyStep,
@@ -33,6 +39,14 @@ from gossipd.model.signatures.statement import Statement, parse_statement, split
 
 PIECE_TIMEOUT_S = STAGE_IDLE_S / 2  # a member that hangs must not hold up the others until their stages are removed
 NOT_COPIED_STATUS = 1  # as from `fail` in the script
+UNDER_WAY_S = 2.0  # the pieces under way should take no longer than this in turn; a fetch times out after 10 s
+
+_INSTALLATION = 0  # the pieces are numbered from 1
+
+
+def pieces_at_once(first_piece_s: float) -> int:
+    """Return how many pieces may be under way, if the first one has taken this long."""
+    return next((count for count in range(PIECES_AT_ONCE_MAX, 1, -1) if count * first_piece_s <= UNDER_WAY_S), 1)
 
 
 class PieceSender(QuerySender):
@@ -45,7 +59,7 @@ class PieceSender(QuerySender):
         self._offer = request
         self._copy = copy
         self._observer = observer
-        self._signers: dict[bytes, Signer] = {}  # by payload
+        self._signers: dict[int, Signer] = {}  # by the number of the piece
         self._step = CopyStep.OFFER
         self._waiting: set[str] = set()  # the members of this series that need the file, and have no result yet
         self._dropped: list[str] = []  # those that needed it, but will not be asked to install it
@@ -80,27 +94,50 @@ class PieceSender(QuerySender):
         self._step = CopyStep.PIECE
         has_timed_out = self.has_timed_out
         try:
-            for number in range(1, self._copy.piece_count + 1):
-                self._send_piece(number, statement, label)
-                if not self._waiting:
-                    return Query(iter(())), None
+            self._send_pieces(statement, label)
         finally:
             self.has_timed_out = has_timed_out
             self._observer.on_piece(0)
-        signature = self._prepare(install_payload(self._copy, self._offer.run_id), self._offer.timeout_s, statement)
+        if not self._waiting:
+            return Query(iter(())), None
+        payload = install_payload(self._copy, self._offer.run_id)
+        signature = self._prepare(_INSTALLATION, payload, self._offer.timeout_s, statement)
         self._step = CopyStep.INSTALL
         result = super().send(sorted(self._waiting), {}, label, signature)
         self.has_timed_out |= has_timed_out
         return result
 
-    def _send_piece(self, number: int, statement: Statement, label: str) -> None:
-        """Send a piece to the waiting members, and drop those that do not confirm it. Raises an interruption."""
-        piece = f"piece {number} of {self._copy.piece_count}"
+    def _send_pieces(self, statement: Statement, label: str) -> None:
+        """Send the pieces until all are confirmed or no member is left. Raises an interruption."""
+        first = self._start_piece(1, statement, label)
+        started_at = monotonic()
+        self._confirm(1, first)
+        at_once = pieces_at_once(monotonic() - started_at)
+        unsent = deque(range(2, self._copy.piece_count + 1))
+        under_way: deque[tuple[int, SentQuery]] = deque()
+        while self._waiting and (unsent or under_way):
+            if unsent and len(under_way) < at_once:
+                number = unsent.popleft()
+                under_way.append((number, self._start_piece(number, statement, label)))
+            else:
+                self._confirm(*under_way.popleft())
+
+    def _start_piece(self, number: int, statement: Statement, label: str) -> SentQuery:
+        """Sign a piece if necessary, and send it to the waiting members."""
+        piece = self._name_piece(number)
         timeout_s = min(self._offer.timeout_s or PIECE_TIMEOUT_S, PIECE_TIMEOUT_S)
-        signature = self._prepare(piece_payload(self._copy, self._offer.run_id, number), timeout_s, statement)
-        self._piece_results = {}
+        signature = self._prepare(number, piece_payload(self._copy, self._offer.run_id, number), timeout_s, statement)
         self._observer.on_piece(number)
-        _, interruption = super().send(sorted(self._waiting), {}, f"{label}, {piece}" if label else piece, signature)
+        return self._start(sorted(self._waiting), {}, f"{label}, {piece}" if label else piece, signature)
+
+    def _confirm(self, number: int, sent: SentQuery) -> None:
+        """Wait for the results of a piece, and drop the members that do not confirm it. Raises an interruption."""
+        piece = self._name_piece(number)
+        self._piece_results = {}
+        try:
+            _, interruption = self._read_answers(sent)
+        except ConnectionLost:  # Its text would mislead if this side has closed the connection, to resume a piece.
+            raise ConnectionLost(f"the connection to the daemon was lost before {piece} had reached a member") from None
         for name in sorted(self._waiting):
             answer = self._piece_results.get(name)
             if answer is not None and answer.failed:
@@ -110,15 +147,22 @@ class PieceSender(QuerySender):
         if interruption:
             raise interruption
 
-    def _prepare(self, payload: bytes, timeout_s: float, statement: Statement) -> bytes:
-        """Make `payload` the request, and return a signature with the conditions of `statement`."""
+    def _name_piece(self, number: int) -> str:
+        return f"piece {number} of {self._copy.piece_count}"
+
+    def _prepare(self, number: int, payload: bytes, timeout_s: float, statement: Statement) -> bytes:
+        """Make `payload` the request, and return a signature with the conditions of `statement`.
+
+        `number` is that of the piece, or _INSTALLATION.
+        """
         self.request = shallow_copy(self._offer)
         self.request.payload = payload
         self.request.timeout_s = timeout_s
-        if payload not in self._signers:
-            valid_s = statement.expires - statement.signed
-            self._signers[payload] = Signer(self, statement.tags, valid_s, self._observer)
-        signer = self._signers[payload]
+        if not self._signers:
+            self._signers[number] = Signer(self, statement.tags, statement.expires - statement.signed, self._observer)
+        elif number not in self._signers:
+            self._signers[number] = self._signers[1].for_payload(payload)
+        signer = self._signers[number]
         if signer.is_due():
             signer.sign(statement.nodes)
         return signer.signature

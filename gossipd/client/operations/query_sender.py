@@ -54,6 +54,15 @@ class Request:
         self.run_id = os.urandom(RUN_ID_DIGITS // 2).hex()
 
 
+class SentQuery:
+    """A query whose answers are still to be read from `client`. It ends by `deadline`, in monotonic seconds."""
+
+    def __init__(self, query: Query, client: Client, deadline: float) -> None:
+        self.query = query
+        self.client = client
+        self.deadline = deadline
+
+
 class QuerySender:
     """The connection over which one request is sent, once or once per batch. Use it in a `with` statement.
 
@@ -95,9 +104,13 @@ class QuerySender:
         All long outputs have been fetched, or given up, when this returns.
         Raises ClientError if the query cannot be sent, or if the connection fails before it can be resumed.
         """
+        return self._read_answers(self._start(nodes, tags, label, signature))
+
+    def _start(self, nodes: list[str], tags: dict[str, str], label: str, signature: bytes) -> SentQuery:
+        """Do the first half of `send`. The client queues the answers, so several queries can be under way at once."""
         request = self.request
         deadline = monotonic() + (request.timeout_s or inf)
-        query = self.query = self.client.query(
+        query = self.client.query(
             request.name,
             request.payload,
             nodes=nodes,
@@ -109,6 +122,13 @@ class QuerySender:
             label=f"{invoking_user()}, {label}" if label else invoking_user(),
             signature=signature,
         )
+        return SentQuery(query, self.client, deadline)
+
+    def _read_answers(self, sent: SentQuery) -> QueryResult:
+        """Do the second half of `send`."""
+        query = self.query = sent.query
+        client = sent.client
+        deadline = sent.deadline
         was_resumed = False
         interruption: Interruption | None = None
         try:
@@ -120,11 +140,12 @@ class QuerySender:
                 except ClientError as error:
                     if query.sent is None:
                         raise  # the daemon is Serf's agent, or no member has acknowledged the query yet
-                    resumed = self._resume(query, deadline) if isinstance(error, ConnectionLost) else None
+                    resumed = self._resume(query, client, deadline) if isinstance(error, ConnectionLost) else None
                     if resumed is None:
                         interruption = error if monotonic() < deadline else None
                         break
                     query = self.query = resumed
+                    client = self.client
                     was_resumed = True
         except KeyboardInterrupt as interrupt:
             interruption = interrupt
@@ -150,18 +171,23 @@ class QuerySender:
         self.client, result = reconnected
         return result
 
-    def _resume(self, query: Query, deadline: float) -> Query | None:
+    def _resume(self, query: Query, lost: Client, deadline: float) -> Query | None:
         """Reconnect to a restarting daemon and return the continuation of `query`, or None if it does not come back.
 
         A handler may restart the daemon, for example to upgrade it, while the results of other members are still to
-        come. `deadline` is the end of the query in monotonic seconds.
+        come. `lost` is the query's connection, and `deadline` is its end in monotonic seconds.
         """
 
         def request_resumption(client: Client) -> Query:
             timeout_s = max(0.001, deadline - monotonic()) if self.request.timeout_s else 0.0
             return client.resume_query(query, timeout_s)
 
-        resumed = self.reconnect(min(RESTART_TIMEOUT_S, deadline - monotonic()), request_resumption)
+        try:  # If another query has reconnected, doing so again would cut off those that were sent since.
+            resumed = None if lost is self.client else request_resumption(self.client)
+        except ClientError:
+            resumed = None
+        if resumed is None:
+            resumed = self.reconnect(min(RESTART_TIMEOUT_S, deadline - monotonic()), request_resumption)
         if resumed is not None:
             resumed.go_on_from(query)
             self._restarted_at = monotonic()

@@ -19,10 +19,7 @@ class CommandText:
     def __init__(self, payload: bytes) -> None:
         self.is_list_request = payload == LIST_PAYLOAD
         self._cancelled_id = run_to_cancel(EXEC_QUERY, payload)
-        self._script, encoded = unwrap(to_text(payload))
-        self._input_bytes = None
-        if encoded is not None:
-            self._input_bytes = (len(encoded) - encoded.count("\n") - encoded.count("=")) * 3 // 4
+        self._script, self._encoded_input = unwrap(to_text(payload))
         self.copy_step, self._copy_values = recognize_copy(self._script)
 
     def listed(self) -> str:
@@ -60,7 +57,10 @@ class CommandText:
         fields = f"command={to_text(shown)!r}"
         if shown != command:
             fields += f" (cut: {len(command) - len(shown)} more bytes)"
-        return fields if self._input_bytes is None else f"input_bytes={self._input_bytes} {fields}"
+        if (encoded := self._encoded_input) is None:
+            return fields
+        input_bytes = (len(encoded) - encoded.count("\n") - encoded.count("=")) * 3 // 4
+        return f"input_bytes={input_bytes} {fields}"
 
 
 def is_copy_piece(query_name: str, payload: bytes) -> bool:

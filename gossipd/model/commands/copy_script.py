@@ -16,7 +16,8 @@ begins a trial: the file is installed, and restored if that check or a later one
 a dot and ends in ~, because programs that read a whole directory skip one or the other.
 
 The pieces of a large file (copy_pieces.py) are collected in a *stage*, a private directory whose name has the run ID
-and a random part. A background job watches it, and removes it if the pieces stop coming.
+and a random part. The first piece creates it, and the others are written to their places in any order. A background job
+watches the stage, and removes it if the pieces stop coming.
 """
 
 from __future__ import annotations
@@ -33,11 +34,13 @@ from gossipd.model.commands.file_checks import NAME_END_LENGTH_MAX, PLAIN_CHARAC
 
 FILE_BYTES_MAX = 16 << 20  # each member holds the pieces in memory, and the sender's daemon serves them to all
 PIECE_BYTES = INPUT_BYTES_MAX
+PIECES_AT_ONCE_MAX = 4  # a member stores each piece in a temporary file of its own before it adds it to the others
 STAGE_IDLE_S = 300  # a member removes the pieces of a copy when no further one has arrived for this long
 LOCK_WAIT_S = 30  # a copy then goes on without the lock, because any user who can read the directory can hold it
 LINKS_MAX = 40  # Linux follows no more symbolic links than this.
 RECOGNIZED_LENGTH_MAX = 32_000  # a longer script is logged like any other command
-PRIVATE_KEY_PATTERN = "-----BEGIN [A-Z0-9 ]{0,20}PRIVATE KEY|PuTTY-User-Key-File-[0-9]"  # for Python and for grep -E
+# These are for Python and for grep -E. Python searches for them in turn several times as fast as for both at once.
+PRIVATE_KEY_PATTERNS = ("-----BEGIN [A-Z0-9 ]{0,20}PRIVATE KEY", "PuTTY-User-Key-File-[0-9]")
 
 # After `resolve PATH`, the working directory is $here, and $file is a name in it that is not a link.
 _RESOLVE = """\
@@ -338,16 +341,26 @@ while [ -z "$stop" ] && [ -d "$1" ] && [ $((idle += 1)) -le "$2" ]; do
 done
 rm -rf "$1"' gossipd-copy "$stage" "$idle_max" </dev/null >/dev/null 2>&1 &
 """
-_APPEND = f"""\
+_REQUIRE_STAGE = f"""\
 [ -n "$stage" ] || {{ echo "{_PIECES_GONE}"; exit 1; }}
-cat >>"$stage/data" || {{ rm -r "$stage"; exit 1; }}
+"""
+_APPEND = """\
+cat >>"$stage/data" || { rm -r "$stage"; exit 1; }
+"""
+# Not every dd can omit its statistics, which follow any error message. A failure only empties the stage, because the
+# other pieces under way would report its removal in place of the cause.
+_INSERT = """\
+report=$(dd of="$stage/data" bs="$piece_bytes" seek="$index" conv=notrunc 2>&1) ||
+  { printf '%s\\n' "$report" | head -n 1; : >"$stage/data"; exit 1; }
 """
 
 
 _WHOLE = _FROM_ARGUMENT + _LOCATE + _LOCK + _OPEN + _MAKE_WORK + _WRITE
 _OFFER = _BY_DIGEST + _LOCATE + _LOCK + _OPEN + _END_IF_DIFFERENT + _MAKE_WORK
-_FIRST_PIECE = _NAME_STAGE + _MAKE_STAGE + _APPEND
-_NEXT_PIECE = _NAME_STAGE + _FIND_STAGE + _APPEND
+_FIRST_PIECE = _NAME_STAGE + _MAKE_STAGE + _REQUIRE_STAGE + _APPEND
+_LATER_PIECE = _NAME_STAGE + _FIND_STAGE + _REQUIRE_STAGE + _INSERT
+_LATER_PIECE_OF_0_4 = _NAME_STAGE + _FIND_STAGE + _REQUIRE_STAGE + _APPEND  # It is only recognized, and never sent.
+_PIECES = (_FIRST_PIECE, _LATER_PIECE, _LATER_PIECE_OF_0_4)
 _INSTALL = _BY_DIGEST + _FROM_STAGE + _LOCATE + _LOCK + _OPEN + _MAKE_WORK + _WRITE
 _SMALL_DIFF = _FROM_ARGUMENT + _LOCATE + _OPEN + _DIFF
 _LARGE_DIFF = _BY_DIGEST + _LOCATE + _OPEN + _DIFF
@@ -355,7 +368,9 @@ _LARGE_DIFF = _BY_DIGEST + _LOCATE + _OPEN + _DIFF
 # These match the start of a script, which only assigns literal values to the known variables.
 _HOME = '"${HOME:?}"'
 _WORD = r"""(?:[\w@%+=:,./-]|'[^']*'|"'")*"""
-_PIECE_START = re.compile(r"# gossipctl copy, piece \d+ of \d+\nid=\w+ room=\d+ idle_max=\d+\nset -e\n")
+_PIECE_START = re.compile(
+    r"# gossipctl copy, piece \d+ of \d+\nid=\w+ (?:room=\d+ idle_max=\d+|piece_bytes=\d+ index=\d+)\nset -e\n"
+)
 _START = re.compile(
     rf"# gossipctl copy(?: --diff)?\ndest=({re.escape(_HOME)})?({_WORD} name={_WORD} mode=\d+ size=\d+"
     rf"(?: (?:in_place|backup|check\d+|digest|id|obstacle|allow_private|private_key|bytes_max)={_WORD})*)\nset -e\n"
@@ -415,10 +430,13 @@ def is_unchanged(output: bytes) -> bool:
 
 
 def piece_payload(copy: Copy, run_id: str, number: int) -> bytes:
-    """Return a payload that appends a piece to the stage of a run. The one with the number 1 creates the stage."""
-    room = len(copy.content) + PIECE_BYTES
-    values = _assignments(id=run_id, room=room, idle_max=STAGE_IDLE_S)
-    body = _FIRST_PIECE if number == 1 else _NEXT_PIECE
+    """Return a payload that adds a piece to the stage of a run. Number 1 creates the stage, and must end first."""
+    if number == 1:
+        room = len(copy.content) + min(PIECES_AT_ONCE_MAX, copy.piece_count - 1) * PIECE_BYTES
+        values = _assignments(id=run_id, room=room, idle_max=STAGE_IDLE_S)
+    else:
+        values = _assignments(id=run_id, piece_bytes=PIECE_BYTES, index=number - 1)
+    body = _FIRST_PIECE if number == 1 else _LATER_PIECE
     script = f"# gossipctl copy, piece {number} of {copy.piece_count}\n{values}\nset -e\n{body}"
     return compose_payload(to_bytes(script), copy.content[(number - 1) * PIECE_BYTES : number * PIECE_BYTES])
 
@@ -440,7 +458,7 @@ def diff_payload(copy: Copy, allow_private: bool) -> bytes:
         title="copy --diff",
         obstacle=obstacle,
         allow_private=allow_private,
-        private_key=PRIVATE_KEY_PATTERN,
+        private_key="|".join(PRIVATE_KEY_PATTERNS),
         bytes_max=PIECE_BYTES,
     )
     return script if copy.needs_pieces else compose_with_argument(script, copy.content)
@@ -449,7 +467,7 @@ def diff_payload(copy: Copy, allow_private: bool) -> bytes:
 def recognize_copy(script: str) -> tuple[CopyStep | None, dict[str, str]]:
     """Return the step and the values of a script from this module. A script that differs in any way has no step."""
     if start := _PIECE_START.match(script):
-        return CopyStep.PIECE if script[start.end() :] in (_FIRST_PIECE, _NEXT_PIECE) else None, {}
+        return CopyStep.PIECE if script[start.end() :] in _PIECES else None, {}
     if len(script) > RECOGNIZED_LENGTH_MAX or not (start := _START.match(script)):
         return None, {}
     values = dict(word.split("=", 1) for word in split(("dest=~" if start[1] else "dest=") + start[2]))

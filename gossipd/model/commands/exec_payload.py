@@ -10,7 +10,6 @@ of its input for the whole.
 
 from __future__ import annotations
 
-import re
 import shlex
 from base64 import encodebytes
 
@@ -38,9 +37,9 @@ trap 'exit 143' TERM
 printf %s "$1" >"$2/script" && chmod 700 "$2/script" || exit 127
 """
 _INPUT_START = """base64 -d >"$2/input" <<'END_OF_INPUT' || exit 127\n"""
-_BASE64 = r"[A-Za-z0-9+/=\n]*"
+_INPUT_END = "END_OF_INPUT\n"
+_BASE64_LINES = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/=\n"
 _ARGUMENT_END = """'\neval "$1"\n"""
-_ENCODED_INPUT = re.compile(rf"{re.escape(_INPUT_START)}({_BASE64})END_OF_INPUT\n")
 # The script may set a trap of its own or replace the shell, so the directory is removed first.
 _RUN_IN_THIS_SHELL = 'rm -r "$2"; trap - EXIT TERM; eval "set --; $1"'
 _RUN_WITH_BASH_REDIRECTION = f"""\
@@ -132,17 +131,24 @@ def _wrap(script: str, run: str, encoded_input: str | None) -> str:
     start = f"set -- {shlex.quote(script)}\n{_SET_UP}"
     if encoded_input is None:
         return f"{start}{run}\n"
-    return f'{start}{_INPUT_START}{encoded_input}END_OF_INPUT\n{{ {run}; }} <"$2/input"\n'
+    return f'{start}{_INPUT_START}{encoded_input}{_INPUT_END}{{ {run}; }} <"$2/input"\n'
+
+
+def _is_base64(text: str) -> bool:
+    """Return True if `text` has only the characters of base64. For a piece of a copy, `re` takes five times as long."""
+    return not to_bytes(text).translate(None, _BASE64_LINES)
 
 
 def unwrap(payload: str) -> tuple[str, str | None]:
     """Return the script and its encoded input. A payload that differs from a wrapper in any way is the script."""
-    start, _, argument = payload.removesuffix(_ARGUMENT_END).rpartition(" '")
-    if re.fullmatch(_BASE64, argument) and _wrap_argument(_script_in(start), argument) == payload:
-        return _script_in(start), argument
+    if payload.endswith(_ARGUMENT_END):
+        start, _, argument = payload.removesuffix(_ARGUMENT_END).rpartition(" '")
+        if _is_base64(argument) and _wrap_argument(_script_in(start), argument) == payload:
+            return _script_in(start), argument
     start, _, rest = payload.rpartition(f"\n{_SET_UP}")
     script = _script_in(start)
-    encoded_input = match[1] if (match := _ENCODED_INPUT.match(rest)) else None
+    document = rest[len(_INPUT_START) : rest.rfind(_INPUT_END)]
+    encoded_input = document if rest.startswith(_INPUT_START) and _is_base64(document) else None
     interpreter = interpreter_of(script[:LOGGED_COMMAND_BYTES_MAX])
     runs = [_run_with(interpreter)] if interpreter else [_RUN_IN_THIS_SHELL, _RUN_WITH_BASH_REDIRECTION]
     if any(_wrap(script, run, encoded_input) == payload for run in runs):

@@ -240,6 +240,25 @@ def test_pieces_wait_in_private_and_are_installed_at_once(run, file, run_id):
     assert [run(offer_payload(LARGE._replace(checks=(check,))))[0] for check in ("test -s {}", "false")] == [0, 1]
 
 
+def test_later_pieces_may_come_in_any_order_and_a_missing_one_is_noticed(run, file, run_id):
+    copy = LARGE._replace(content=os.urandom(3 * PIECE_BYTES + 1))
+    for numbers, status, content in ((1, 4, 2), 1, b"old\n"), ((1, 4, 2, 3), 0, copy.content):
+        assert {run(piece_payload(copy, run_id, number)) for number in numbers} == {(0, "")}
+        assert (run(install_payload(copy, run_id))[0], file.read_bytes() == content) == (status, True)
+
+
+def test_a_piece_that_finds_no_room_says_so_and_frees_the_stage(run, home, run_id):
+    need_root("a small disk")
+    with small_disk(home / "disk") as disk:
+        run(piece_payload(LARGE, run_id, 1))
+        (data := stages(run_id)[0] / "data").unlink()
+        (disk.path / "data").write_bytes(b"a")
+        data.symlink_to(disk.path / "data")
+        disk.fill()
+        status, output = run(piece_payload(LARGE, run_id, 2))
+        assert (status, output.count("\n"), "No space left" in output, data.stat().st_size) == (1, 1, True, 0)
+
+
 def test_two_members_on_one_machine_have_their_own_stages(run, home, run_id):
     for payload in piece_payload(LARGE, run_id, 1), piece_payload(LARGE, run_id, 2), install_payload(LARGE, run_id):
         assert [run(b"SERF_SELF_NAME=%b\n%b" % (name, payload))[0] for name in (b"web1", b"web2")] == [0, 0]
