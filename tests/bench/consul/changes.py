@@ -45,15 +45,15 @@ def drain(contest: Contest) -> None:
 def dead_process(contest: Contest) -> None:
     for trial, cluster in contest.turns(FAILURE_TRIALS):
         phase = (trial + 0.5) / contest.trials(FAILURE_TRIALS)
-        contest.record(cluster, "dies", _fail(cluster, Instance(f"dies{trial}", 8200 + trial), signal.SIGKILL, phase))
+        contest.record(cluster, "dies", _fail(cluster, Instance(f"dies{trial}", 9100 + trial), signal.SIGKILL, phase))
 
 
 def hung_process(contest: Contest) -> None:
     for trial, cluster in contest.turns(HANG_TRIALS):
         phase = (trial + 0.5) / contest.trials(HANG_TRIALS)
-        instances = {"hangs": Instance(f"hangs{trial}", 8300 + trial)}
+        instances = {"hangs": Instance(f"hangs{trial}", 9200 + trial)}
         if cluster is contest.gossipd:
-            instances["hangs-fall"] = Instance(f"fall{trial}", 8400 + trial, fall=1)
+            instances["hangs-fall"] = Instance(f"fall{trial}", 9300 + trial, fall=1)
         for figure, instance in instances.items():
             contest.record(cluster, figure, _fail(cluster, instance, signal.SIGSTOP, phase))
 

@@ -54,7 +54,7 @@ class WebServer:
     log: Path
 
     def request_times(self) -> list[float]:
-        return [float(line) for line in self.log.read_text().split()]
+        return [float(line) for line in self.log.read_text().split()[1:]]
 
 
 class Cluster(ABC):
@@ -131,11 +131,13 @@ class Cluster(ABC):
     # Services
 
     def serve(self, number: int, *ports: int) -> WebServer:
-        """Start a process that responds to checks on these ports of a machine."""
+        """Start a process that responds to checks on these ports of a machine. Consul has several from 8300 to 8600."""
         name = f"{name_of(number)}-port{ports[0]}"
         with self.machine(number).inside():
             process = self.lab.spawn(name, [sys.executable, "-IS", web_server.__file__, *map(str, ports)])
-        return WebServer(process, self.lab.directory / f"{name}.log")
+        log = self.lab.directory / f"{name}.log"
+        wait_until(lambda: log.read_text().startswith(web_server.READY), lambda: f"{name} listens:\n{log.read_text()}")
+        return WebServer(process, log)
 
     def write(self, number: int, instances: Sequence[Instance]) -> None:
         """Put these instances into a machine's settings, beside that of `web`. The agent is not reloaded."""

@@ -19,7 +19,7 @@ WINDOW_S = 20.0
 
 def idle_costs(contest: Contest) -> None:
     """Measure WORKER with CHECKS checks a second, CLIENT without any, and the servers with one each."""
-    instances = [Instance(f"app{number}", 8100 + number) for number in range(CHECKS - 1)]
+    instances = [Instance(f"app{number}", 9000 + number) for number in range(CHECKS - 1)]
     for cluster in contest.clusters:
         cluster.serve(WORKER, *(instance.port for instance in instances))
         cluster.define(WORKER, instances)
