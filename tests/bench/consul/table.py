@@ -17,7 +17,7 @@ from tests.bench.consul.throughput import FEW, MANY
 from tests.bench.page import figure, markdown_table
 
 RATE = "/s"  # The only unit of which more is better.
-TIE = 1.1  # Neither product is ahead if the figures differ by less than this factor.
+TIE = 1.05  # Neither product is ahead if the figures differ by less than this factor.
 BUSY_PERCENT = 90.0  # If gossipd uses less of a core under load, something else has limited its rate.
 
 Samples = Mapping[tuple[str, str], Sequence[float]]
