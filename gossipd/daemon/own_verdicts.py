@@ -13,7 +13,7 @@ import trio
 
 from gossipd.core.checks.failures import Failure
 from gossipd.core.checks.table import NUMBER_MAX, TEXT_BYTES_MAX, Verdict, subject_of
-from gossipd.core.checks.troubles import verdict_troubles
+from gossipd.core.checks.troubles import VerdictTroubles
 from gossipd.core.effects import Effect
 from gossipd.core.node import Node
 from gossipd.core.wire.reasons import BAD_FIELD
@@ -36,6 +36,7 @@ class OwnVerdicts:
         self._failures: dict[str, Sequence[Failure]] = {}  # By subject.
         self._starts: dict[str, int] = {}  # In Unix seconds, by ID.
         self._advice: dict[str, Advice] = {}
+        self._troubles = VerdictTroubles(node)
         self._has_changed = trio.Event()
 
     def subjects(self) -> list[str]:
@@ -74,7 +75,7 @@ class OwnVerdicts:
 
     def troubles(self) -> list[Trouble]:
         """Return the troubles for the verdicts of all members."""
-        return [*map(self._with_private_advice, verdict_troubles(self._node))]
+        return [*map(self._with_private_advice, self._troubles.current())]
 
     def _with_private_advice(self, trouble: Trouble) -> Trouble:
         advice = () if trouble.members else self._advice.get(subject_of(trouble.verdicts[0]))
