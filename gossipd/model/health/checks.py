@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
 from enum import StrEnum
 from typing import NamedTuple
 from zlib import crc32
@@ -70,10 +69,11 @@ def words_of(text: str) -> frozenset[str]:
 def word_positions(text: str) -> dict[str, int]:
     """Return where each word begins. A repeated one is a further word, as in "disk 1 failed, disk 2 failed"."""
     positions = {}
-    counts: Counter[str] = Counter()
+    counts: dict[str, int] = {}
     for match in _PART.finditer(text):
         if word := (match["word"] or "").rstrip(".!?-"):
             word = word[0] + word[1:].rstrip("es") if word.isalpha() else word  # 1 process, 2 processes
-            positions[f"{word}#{counts[word]}" if counts[word] else word] = match.start()
-            counts[word] += 1
+            count = counts.get(word, 0)
+            positions[f"{word}#{count}" if count else word] = match.start()
+            counts[word] = count + 1
     return positions
