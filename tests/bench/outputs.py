@@ -125,17 +125,17 @@ def measure(case: Case, members: int) -> list[str]:
 def _command(case: Case, names: list[str], directory: Path) -> list[str]:
     """Return the arguments of gossipctl. For a signed query, this makes a key in `directory`."""
     if case.view == "follow":
-        return ["exec", "--follow", "--exclude=sender", "--key", _make_key(directory), "--", "bench"]
+        return ["exec", "--follow", "--exclude=sender", "--key", make_key(directory), "--", "bench"]
     words = ["query", *case.options]
     words += ["--output-dir", str(directory / "outputs")] if case.view == "dir" else ["-o", case.view]
     if case.names_all:
         words += [word for name in names for word in ("--node", name)]
     if case.is_signed:
-        words += ["--key", _make_key(directory)]
+        words += ["--key", make_key(directory)]
     return [*words, "bench", *(["-"] if case.payload_bytes else [])]
 
 
-def _make_key(directory: Path) -> str:
+def make_key(directory: Path) -> str:
     """Make an SSH key, and return the path of its private half."""
     path = str(directory / "key")
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", path], check=True)
@@ -219,7 +219,7 @@ def _target(text: str, is_met: bool) -> str:
 def measure_exec() -> str:
     """Time `gossipctl exec` in a small cluster of real daemons, and return the result as a sentence."""
     with Lab() as lab:
-        signing_key = _make_key(lab.directory)
+        signing_key = make_key(lab.directory)
         key = base64.b64encode(os.urandom(32)).decode()
         daemons = [lab.gossipd(f"web{number}", key=key) for number in range(EXEC_DAEMONS)]
         for daemon in daemons:

@@ -122,7 +122,7 @@ class StandIn:
                 elif part[0] == USER and isinstance(query := serf.decode(part[1:]), serf.QueryMessage):
                     if query.flags & serf.NO_BROADCAST_FLAG:
                         self._acknowledge(udp, query, [self._receiver(ancillary)])
-                    elif query.id not in seen:
+                    elif query.flags & serf.ACK_FLAG and query.id not in seen:
                         seen.add(query.id)
                         threading.Thread(target=self._acknowledge, args=(udp, query, [*self._names.values()])).start()
 

@@ -15,6 +15,7 @@ from gossipd.core.wire.messages import Ack, Message, Ping, PushPull
 from gossipd.core.wire.packet import Envelope
 from gossipd.core.wire.secure import Keyring
 from gossipd.core.wire.stream import StreamDecoder, encode_push_pull, encode_user, seal_stream
+from tests.bench import jobs
 from tests.bench.script_stand_in import Behavior, ScriptStandIn
 from tests.bench.stand_in import StandIn
 from tests.support.crowd import address
@@ -56,3 +57,11 @@ def test_the_paths_to_the_members_pass_the_tests_of_status(kind: Callable[[int, 
         daemon.start([cluster.seed])
         status, output, _ = daemon.ctl("status", "--wait", "30s", "--members", "21")
     assert status == 0, output
+
+
+@pytest.mark.soak
+def test_the_benchmark_of_jobs_and_checks_fills_every_cell(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("SETTLE_S", "NEWS_S", "IDLE_S"):
+        monkeypatch.setattr(jobs, name, 0.1)
+    cells = jobs.measure(jobs.Case("all fail", 20, jobs=2, own_checks=1, jobs_fail=True, failing_checks=1), runs=1)
+    assert all(cells.values()), cells
