@@ -91,7 +91,7 @@ def _with_results(entries: Iterable[Entry], late_results: LateResults | None) ->
                 running.setdefault(run, []).append(fields)
         elif running.get(run):
             running[run].pop()["result"] = fields.get("result")
-        else:
+        elif run not in running:  # Otherwise it has its result, and this is a further piece of a copy that has failed.
             waiting.append((moment, fields | {"event": COMMAND, "is_end": True}))
         while waiting and (waiting[0][1]["event"] != COMMAND or "result" in waiting[0][1]):
             yield waiting.popleft()

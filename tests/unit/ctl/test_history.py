@@ -33,6 +33,13 @@ def test_a_command_is_one_line_at_its_start_with_its_own_result():
     ]
 
 
+def test_a_copy_is_one_line_although_several_of_its_pieces_have_failed():
+    entries = [command("1", "copy x /x"), command("1", "copy", "failed"), command("1", "copy", "cancelled")]
+    assert [fields["reason"] for _, fields in as_history(enumerate(entries))] == [
+        "on a, signed by ann (failed): copy x /x"
+    ]
+
+
 @pytest.mark.parametrize(("text", "shown"), [("uptime", "uptime"), ("/bin/x -p s", "/bin/x ..."), ("KEY=s x", "...")])
 def test_a_page_to_pass_on_has_no_arguments(text, shown):
     ((_, fields),) = as_history([(0, command("1", text, "ok"))], hides_arguments=True)
