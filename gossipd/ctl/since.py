@@ -17,7 +17,7 @@ def read_since(since: str, now: float) -> float:
     return _read_bound("--since", since, now)
 
 
-def read_period(since: str, until: str, now: float) -> tuple[float | None, float | None]:
+def parse_period(since: str, until: str, now: float) -> tuple[float | None, float | None]:
     """Return the Unix times of --since and --until, or None for a value that is "".
 
     Both are read alike, so a duration is an age. Raises CommandFailed, and UsageError if the period is empty.
@@ -54,11 +54,6 @@ def _read_bound(option: str, text: str, now: float) -> float:
 
 def _local_time(moment: float) -> str:
     return strftime("%Y-%m-%d %H:%M:%S %Z", localtime(moment))
-
-
-def since_option(since: str, now: float) -> str:
-    """Translate a value of --since into journalctl's option. Raises CommandFailed."""
-    return f"--since=@{read_since(since, now):.6f}"
 
 
 def with_date(since: str, now: float) -> str:

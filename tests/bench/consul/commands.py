@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import subprocess
 import time
+from collections.abc import Callable
 from functools import partial
 
 from tests.bench.consul.cluster import CLIENT, MACHINES, Cluster
@@ -23,19 +24,19 @@ def command_line(contest: Contest) -> None:
 
 
 def event(contest: Contest) -> None:
-    for _, cluster in contest.turns(TRIALS):
-        if cluster is contest.gossipd:
-            contest.gossipd.stop_handler_services(*MACHINES)
-            contest.record(cluster, "event-cold", _send_event(cluster))
-        contest.record(cluster, "event", _send_event(cluster))
+    _time_cold_and_warm(contest, "event", _send_event)
 
 
 def remote_command(contest: Contest) -> None:
+    _time_cold_and_warm(contest, "exec", _execute)
+
+
+def _time_cold_and_warm(contest: Contest, row: str, measure: Callable[[Cluster], float]) -> None:
     for _, cluster in contest.turns(TRIALS):
         if cluster is contest.gossipd:
             contest.gossipd.stop_handler_services(*MACHINES)
-            contest.record(cluster, "exec-cold", _execute(cluster))
-        contest.record(cluster, "exec", _execute(cluster))
+            contest.record(cluster, f"{row}-cold", measure(cluster))
+        contest.record(cluster, row, measure(cluster))
 
 
 def _send_event(cluster: Cluster) -> float:

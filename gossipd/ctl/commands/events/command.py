@@ -20,7 +20,7 @@ from gossipd.ctl.cli.arguments import Arguments, UsageError, options_of
 from gossipd.ctl.commands.members.command import member_json, tags_text
 from gossipd.ctl.connection import connect, is_local_daemon
 from gossipd.ctl.event_lines import Change, ChangeFormatter, change_line, journal_change, line_head
-from gossipd.ctl.since import describe_period, future_warning, read_period
+from gossipd.ctl.since import describe_period, future_warning, parse_period
 from gossipd.ctl.text.output import CommandFailed, Exit, colors_wanted, json_line, warn
 from gossipd.ctl.text.payload import payload_json, payload_lines
 from gossipd.ctl.text.progress import Progress, exit_when_reader_closes
@@ -157,7 +157,7 @@ def _show_past_events(arguments: Arguments, limit: int | None) -> int:
             f"option {option} reads the journal of this machine: it cannot be combined with --rpc-addr or GOSSIPCTL_RPC"
         )
     kinds = _past_kinds(arguments, option)
-    start, end = read_period(arguments.text("since"), arguments.text("until"), time())
+    start, end = parse_period(arguments.text("since"), arguments.text("until"), time())
     if journal.lacks_journal_access(arguments):
         raise ClientError(journal.NO_ACCESS)
     count = 0

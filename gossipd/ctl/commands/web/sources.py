@@ -17,7 +17,7 @@ from gossipd.ctl.journal import (
     member_names,
 )
 from gossipd.ctl.public_health import public_health
-from gossipd.ctl.since import read_since, since_option
+from gossipd.ctl.since import period_options, read_since
 from gossipd.ctl.text.output import warn
 from gossipd.model.health.troubles import TroubleCause
 
@@ -72,7 +72,8 @@ def read_changes(arguments: Arguments, silent: bool = False) -> list[Change]:
     since = arguments.text("since")
     try:
         # Without --reverse, systemd 252 would return the oldest lines instead of the newest.
-        options = ("--quiet", "--reverse", f"--lines={2 * CHANGES_MAX}", since_option(since or DEFAULT_SINCE, time()))
+        period = period_options(read_since(since or DEFAULT_SINCE, time()), None)
+        options = ("--quiet", "--reverse", f"--lines={2 * CHANGES_MAX}", *period)
         newest_first = list(read_journal(arguments, *options, silent=silent))
         entries = as_history(reversed(newest_first), hides_arguments=bool(arguments.texts("write")))
         return [Change(*entry) for entry in entries][-CHANGES_MAX:]  # A command has two lines.
