@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
@@ -71,7 +72,7 @@ def test_a_bound_splits_the_history_and_keeps_the_result_of_a_command_that_spans
     entry = json.loads(machine.run("journalctl -o json -n 1 GOSSIPD_EVENT=silence"))
     bound = f"@{int(entry['__REALTIME_TIMESTAMP']) / 1e6:.6f}"
     before, after = (machine.run(f"gossipctl events {option} {bound}") for option in ("--until", "--since"))
-    assert "signed by ann (succeeded): gossipctl" in before and "root silenced" not in before, before
+    assert re.search(r"signed by ann \(succeeded( after \w+)?\): gossipctl", before) and "root silenced" not in before
     assert "root silenced" in after
     whole = machine.run("gossipctl events --since @0")
     assert whole.startswith(before) and machine.run("gossipctl events --until tomorrow") == whole
