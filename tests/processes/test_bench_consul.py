@@ -53,7 +53,7 @@ def test_a_row_has_the_medians_and_says_who_is_ahead(unit, consul, gossipd, expe
 def test_the_results_say_if_gossipd_was_not_the_limit_of_one_of_its_rates():
     samples = {("gossipd", "dns-3"): [5.0], ("gossipd", "dns-3-busy"): [98.0]}
     assert "at least 98 %" in load_note(samples)
-    assert "as little as 70 %" in load_note(samples | {("gossipd", "dns-50-busy"): [70.0]})
+    assert load_note(samples | {("gossipd", "dns-50-busy"): [70.0]}).endswith(": DNS, 50 instances (70 %).")
     assert load_note({("gossipd", "new"): [5.0]}) == ""
 
 

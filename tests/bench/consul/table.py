@@ -93,12 +93,14 @@ def table(samples: Samples, names: Iterable[str]) -> str:
 
 def load_note(samples: Samples) -> str:
     """Return a sentence on whether gossipd was the limit of its rates, or "" if none has been measured."""
-    shares = [median(values) for (_, name), values in samples.items() if name.endswith("-busy")]
+    shares = {name: median(values) for (_, name), values in samples.items() if name.endswith("-busy")}
     if not shares:
         return ""
-    if min(shares) >= BUSY_PERCENT:
-        return f"Under load, gossipd used at least {min(shares):.0f} % of a core, so the generators were not the limit."
-    return f"**Under load, gossipd used as little as {min(shares):.0f} % of a core, so something else was the limit.**"
+    if (least := min(shares.values())) >= BUSY_PERCENT:
+        return f"Under load, gossipd used at least {least:.0f} % of a core, so the generators were not the limit."
+    limited = [(*name.split("-")[:2], share) for name, share in shares.items() if share < BUSY_PERCENT]
+    rates = "; ".join(f"{kind.upper()}, {size} instances ({share:.0f} %)" for kind, size, share in limited)
+    return f"These rates of gossipd are lower bounds, because it used only part of a core: {rates}."
 
 
 def cells(samples: Samples, row: Row) -> list[str]:
