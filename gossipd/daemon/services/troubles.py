@@ -78,11 +78,12 @@ class ServiceTroubles:
     def _catalog_with_unlisted(self) -> Catalog[Member]:
         """Return the catalog, with the members that are not listed yet after a restart if they may show an outage."""
         node = self._engine.node
-        unlisted = [] if node.is_adding_members else node.host.missed_departures.preview(self._engine.clock())
+        missed = node.host.missed_departures
+        unlisted = [] if node.is_adding_members else missed.unreported()
         catalog = self._catalog.get()
-        if all(catalog.up(said.service) for member in unlisted for said in services_of(member)):
+        if all(catalog.up(said.service) for entry in unlisted for said in services_of(entry)):
             return catalog
-        return Catalog([*node.members(), *unlisted], services_of)
+        return Catalog([*node.members(), *missed.preview(self._engine.clock())], services_of)
 
     def _note_change(self, name: str) -> None:
         self._recurrence.note_change(name, self._engine.node.member(name), self._engine.clock())

@@ -22,7 +22,8 @@ class Cluster:
     def __init__(self):
         self.now = 0.0
         self.unlisted = []
-        host = SimpleNamespace(missed_departures=SimpleNamespace(preview=lambda now: self.unlisted))
+        missed = SimpleNamespace(unreported=lambda: self.unlisted, preview=lambda now: self.unlisted)
+        host = SimpleNamespace(missed_departures=missed)
         host.watch_members = [].append
         self.node = SimpleNamespace(
             name="me", is_adding_members=False, host=host, members=lambda: self.members.values(), live_addresses=set
