@@ -17,6 +17,7 @@ from fnmatch import fnmatch
 import tomli_w
 
 from gossipd.core.alerting.member_index import FIRST_CHECK_S
+from gossipd.daemon.handlers.dispatch.alert_path import RETEST_MIN_S
 from tests.support.disks import small_disk
 from tests.support.netns import Network
 from tests.support.processes import ROOT, Lab, wait_until, wait_until_all_alive
@@ -163,6 +164,12 @@ def broken_mail(site: Site) -> None:
     code, output, *_ = site.agents["g1"].ctl("status")
     assert code != 0 and "relay is down" in " ".join(output.split()), output
     broken.unlink()
+    wait_until(lambda: "Subject: All clear" in "".join(site.mails()), "the all-clear", RETEST_MIN_S + MAIL_S)
+    # One member has delivered the alert. Each of the others has tested its own path once, with two mails.
+    tests = [path for path in site.lab.directory.glob("*.mail") if "Subject: Test: " in path.read_text()]
+    assert len(tests) == 2 * (len(NAMES) - 1), site.mails()
+    for path in tests:
+        path.unlink()
 
 
 def silence(site: Site) -> None:
@@ -218,7 +225,10 @@ INCIDENTS = {
             "All clear: * g1; *",
         ],
     ),
-    "broken mail": (broken_mail, ["Trouble (late, already over): db was unavailable; *", DB_LOST[1]]),
+    "broken mail": (
+        broken_mail,
+        ["Trouble (late): * has failed to send an alert *; db is available", "All clear: alerts can be sent again *"],
+    ),
     "silence": (silence, DB_LOST),
 }
 
