@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from gossipd.core.alerting.incidents import Fact, Reported
 from gossipd.core.alerting.sightings import Sighting
-from gossipd.core.alerting.survey import LOST_MAX, Survey
+from gossipd.core.alerting.survey import LOST_MAX, SETTLE_S, Survey
 from gossipd.core.alerting.topics import LOST, OUTAGE, TOPICS_MAX, Topic
 from gossipd.core.diagnosis.rules.troubles import explain
 from gossipd.core.serf.tags import decode_services
@@ -83,7 +83,7 @@ def describe(survey: Survey, sightings: Sequence[Sighting]) -> list[Described]:
 def facts_of(survey: Survey, sightings: Sequence[Sighting]) -> Iterator[Fact]:
     for group, _, topics, _ in describe(survey, sightings):
         short = group.shortened()
-        began = {seen.topic: survey.wall_time_of(start_of(seen)) for seen in survey.sightings.of(topics)}
+        began = {seen.topic: survey.wall_time_of(start_of(survey, seen)) for seen in survey.sightings.of(topics)}
         for topic in topics:
             # A topic may later be named without the older ones. Those that began together still share a group.
             step_s = 1.0 if topic.is_outage else QUIET_S
@@ -93,10 +93,17 @@ def facts_of(survey: Survey, sightings: Sequence[Sighting]) -> Iterator[Fact]:
             yield from _possible_outages(survey, group)
 
 
-def start_of(seen: Sighting) -> float:
-    """Return when a topic began. `status` may know the start of an outage more exactly than its sighting does."""
-    troubles = islice(seen.shown.troubles.values(), 1 if seen.topic.is_outage else 0)
-    return min([seen.began, *(trouble.since for trouble in troubles if len(trouble.services) == 1)])
+def start_of(survey: Survey, seen: Sighting) -> float:
+    """Return when a topic began.
+
+    `status` may know the start of an outage more exactly than its sighting does, and that of a trouble which was
+    already there when the survey started.
+    """
+    trouble = next(iter(seen.shown.troubles.values()), None)
+    if trouble is None:
+        return seen.began
+    knows_better = len(trouble.services) == 1 if seen.topic.is_outage else seen.began < survey.started_at + SETTLE_S
+    return min(seen.began, trouble.since) if knows_better else seen.began
 
 
 def _possible_outages(survey: Survey, own: Reported) -> Iterator[Fact]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from datetime import datetime
 from itertools import pairwise
 from types import SimpleNamespace
 
@@ -307,3 +308,24 @@ async def test_a_broken_path_is_reported_although_half_of_the_members_failed_lon
         cluster.scripts_of[1]["mail"] = Script(0.1, 75)
         cluster.print(1, "disks", "CRITICAL - /var 97% full")
         assert (await cluster.news(400))[-1].startswith(f"Trouble: n1: {BROKEN}")
+
+
+@in_virtual_time
+async def test_a_trouble_that_is_first_reported_after_a_restart_keeps_its_start(tmp_path):
+    async with check_cluster(tmp_path) as cluster:
+        cluster.print(2, "disks", "CRITICAL - /var 97% full")
+        for _ in range(int(NOTICED_S)):
+            if cluster.reasons(1):
+                break
+            await trio.sleep(1)
+        engine = cluster.live[1].engine
+        began = engine.wall(engine.clock())
+        for number in (1, 2, 3):
+            await cluster.stop(number, StopKind.DAEMON)
+        await trio.sleep(600)
+        for number in (1, 2, 3):
+            cluster.boot(number)
+        await trio.sleep(NOTICED_S)
+        [mail] = cluster.delivered()
+        assert mail["summary"] == f"Trouble: {FULL}"
+        assert datetime.fromisoformat(mail["groups"][0]["since"]).timestamp() == pytest.approx(began, abs=2)
