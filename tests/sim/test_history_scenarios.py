@@ -249,7 +249,7 @@ FAULTS = {
     "status hides a crash": ("new a b d; wait 5; kill d", [(Node, "troubles", lambda *_: [])], "4 status fails"),
     "a restart hides an earlier crash": (
         "new a b d; wait 5; kill d; wait 30; restart a; wait 15",
-        [(MissedDepartures, "preview", lambda *_: [])],
+        [(MissedDepartures, name, lambda *_: []) for name in ("preview", "unreported_as")],
         "4 status after a restart",
     ),
 }
