@@ -96,14 +96,18 @@ def facts_of(survey: Survey, sightings: Sequence[Sighting]) -> Iterator[Fact]:
 def start_of(survey: Survey, seen: Sighting) -> float:
     """Return when a topic began.
 
-    `status` may know the start of an outage more exactly than its sighting does, and that of a trouble which was
-    already there when the survey started.
+    `status` may know the start of an outage more exactly than its sighting does, and that of a topic which was already
+    there when the survey started. A trouble of several services or members has only the start of the first one.
     """
-    trouble = next(iter(seen.shown.troubles.values()), None)
-    if trouble is None:
+    topic = seen.topic
+    troubles = islice(seen.shown.troubles.values(), 1)
+    if topic.is_outage:
+        return min([seen.began, *(one.since for one in troubles if len(one.services) == 1)])
+    if seen.began >= survey.started_at + SETTLE_S:
         return seen.began
-    knows_better = len(trouble.services) == 1 if seen.topic.is_outage else seen.began < survey.started_at + SETTLE_S
-    return min(seen.began, trouble.since) if knows_better else seen.began
+    if (verdict := survey.node.verdicts.get(topic.member, topic.verdict)) and verdict.is_failing:
+        return min(seen.began, verdict.since)
+    return min([seen.began, *(one.since for one in troubles if len(one.members) <= 1)])
 
 
 def _possible_outages(survey: Survey, own: Reported) -> Iterator[Fact]:

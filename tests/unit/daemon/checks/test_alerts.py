@@ -17,6 +17,7 @@ from gossipd.core.serf import verdict_gossip
 from gossipd.daemon.handlers.dispatch.alert_path import PathState
 from gossipd.errors import CommandError
 from gossipd.model.health.checks import silence_alias
+from gossipd.model.health.episodes import QUIET_S
 from gossipd.model.members.stops import StopKind
 from tests.support.check_cluster import CHECKS, NOTICED_S, check_cluster
 from tests.support.jsondocs import schema_problems
@@ -311,21 +312,26 @@ async def test_a_broken_path_is_reported_although_half_of_the_members_failed_lon
 
 
 @in_virtual_time
-async def test_a_trouble_that_is_first_reported_after_a_restart_keeps_its_start(tmp_path):
+async def test_troubles_that_are_first_reported_after_a_restart_keep_their_own_starts(tmp_path):
     async with check_cluster(tmp_path) as cluster:
-        cluster.print(2, "disks", "CRITICAL - /var 97% full")
-        for _ in range(int(NOTICED_S)):
-            if cluster.reasons(1):
-                break
-            await trio.sleep(1)
-        engine = cluster.live[1].engine
-        began = engine.wall(engine.clock())
-        for number in (1, 2, 3):
+        began = {}
+        for number in (2, 3):
+            cluster.print(number, "disks", "CRITICAL - /var 97% full")
+            for _ in range(int(NOTICED_S)):
+                if cluster.reasons(number)[-1:] == [FULL.replace("n2", f"n{number}")]:
+                    break
+                await trio.sleep(1)
+            engine = cluster.live[number].engine
+            began[f"n{number}"] = engine.wall(engine.clock())
             await cluster.stop(number, StopKind.DAEMON)
+        await cluster.stop(1, StopKind.DAEMON)
         await trio.sleep(600)
         for number in (1, 2, 3):
             cluster.boot(number)
         await trio.sleep(NOTICED_S)
-        [mail] = cluster.delivered()
-        assert mail["summary"] == f"Trouble: {FULL}"
-        assert datetime.fromisoformat(mail["groups"][0]["since"]).timestamp() == pytest.approx(began, abs=2)
+        cluster.print(2, "disks")
+        await trio.sleep(NOTICED_S)
+        first, *_, last = cluster.delivered()
+        for mail, name in (first, "n2"), (last, "n3"):
+            [group] = mail["groups"]
+            assert datetime.fromisoformat(group["since"]).timestamp() == pytest.approx(began[name], abs=QUIET_S)
