@@ -97,7 +97,7 @@ def start_of(survey: Survey, seen: Sighting) -> float:
     """Return when a topic began.
 
     `status` may know the start of an outage more exactly than its sighting does, and that of a topic which was already
-    there when the survey started. A trouble of several services or members has only the start of the first one.
+    there when the survey started. A shared trouble has the start of its first member, but a verdict has its own.
     """
     topic = seen.topic
     troubles = islice(seen.shown.troubles.values(), 1)
@@ -107,7 +107,7 @@ def start_of(survey: Survey, seen: Sighting) -> float:
         return seen.began
     if (verdict := survey.node.verdicts.get(topic.member, topic.verdict)) and verdict.is_failing:
         return min(seen.began, verdict.since)
-    return min([seen.began, *(one.since for one in troubles if len(one.members) <= 1)])
+    return min([seen.began, *(one.since for one in troubles)])
 
 
 def _possible_outages(survey: Survey, own: Reported) -> Iterator[Fact]:

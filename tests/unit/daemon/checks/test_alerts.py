@@ -20,6 +20,7 @@ from gossipd.model.health.checks import silence_alias
 from gossipd.model.health.episodes import QUIET_S
 from gossipd.model.members.stops import StopKind
 from tests.support.check_cluster import CHECKS, NOTICED_S, check_cluster
+from tests.support.job_cluster import MAIL
 from tests.support.jsondocs import schema_problems
 from tests.support.slow import sized
 from tests.support.virtual import in_virtual_time
@@ -335,3 +336,21 @@ async def test_troubles_that_are_first_reported_after_a_restart_keep_their_own_s
         for mail, name in (first, "n2"), (last, "n3"):
             [group] = mail["groups"]
             assert datetime.fromisoformat(group["since"]).timestamp() == pytest.approx(began[name], abs=QUIET_S)
+
+
+@pytest.mark.parametrize("lost", [(5,), (4, 5), (3, 4, 5)])
+@in_virtual_time
+async def test_a_new_handler_reports_members_with_the_time_at_which_they_failed(tmp_path, lost):
+    async with check_cluster(tmp_path, size=5) as cluster:
+        for number in cluster.live:
+            cluster.reload(number)
+        await cluster.kill(*lost)
+        await trio.sleep(NOTICED_S)
+        [trouble] = cluster.live[1].backend.health.troubles()
+        failed_at = cluster.live[1].engine.wall(trouble.since)
+        for number in cluster.live:
+            cluster.reload(number, MAIL)
+        await trio.sleep(NOTICED_S)
+        [[group]] = (mail["groups"] for mail in cluster.delivered())
+        assert group["members"] == [f"n{number}" for number in lost]
+        assert datetime.fromisoformat(group["since"]).timestamp() == pytest.approx(failed_at, abs=1)
