@@ -218,7 +218,7 @@ def test_a_job_shows_its_next_run_and_that_it_runs_despite_a_trouble(blank, tmp_
 
 def test_a_list_has_a_section_only_while_it_has_items(blank, tmp_path):
     scene = three_members()
-    fields = {"Id": "3fa85f64", "Member": "alpha", "Service": "", "Reason": "<i>disk", "Author": "ann"}
+    fields = {"Id": "3fa85f64", "Member": "alpha", "Service": "", "Check": "", "Reason": "<i>disk", "Author": "ann"}
     scene.silences = [Silence(fields | {"Since": NOW, "Until": NOW + 600})]
     show(blank, scene, tmp_path)
     assert blank.texts("#silences-title") == ["Silenced alerts"]

@@ -16,7 +16,7 @@ from tests.support.paths import ROOT
 from tests.support.require import need
 
 pytestmark = pytest.mark.slow
-EXPORTS = {"gossipd.client": blocking, "gossipd.client.trio": trio, "gossipd.trioclient": trio}
+EXPORTS = {"gossipd.client": blocking, "gossipd.client.trio": trio}
 
 # In strict mode, an ignore without such an error is an error itself.
 CALLS = """

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 # mypy must report exactly the errors that the comments name.
 PROGRAM = """\
-from gossipd import trioclient
+from gossipd.client import trio as trioclient
 from gossipd.client import Client, ClientError, Member
 from gossipd.client.commands import run_command
 from gossipd.client.trio import Client as TrioClient

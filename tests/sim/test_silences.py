@@ -217,15 +217,7 @@ def test_an_invalid_silence_of_a_check_is_rejected(fields):
         world.hosts["n0"].core.command(AddSilence(60.0, "x", **{"check": "disks"} | fields), 0, world.now)
 
 
-@pytest.mark.parametrize("checks", [("disks", ""), ("", "disks")])
-def test_the_name_of_a_check_is_kept_if_either_copy_has_it(checks):
-    silences = cluster(1).hosts["n0"].core.silences
-    for check, since in zip(checks, (5.0, 0.0), strict=True):
-        silences.merge(Silence(service=silence_alias("disks"), id="a", since=since, length_s=60.0, check=check), 10.0)
-    assert (silences.get("a").check, silences.get("a").since) == ("disks", 0.0)
-
-
-@pytest.mark.parametrize(("service", "shown"), [("", ""), ("web", ""), (silence_alias("load"), silence_alias("load"))])
-def test_a_name_that_does_not_match_the_alias_is_not_shown(service, shown):
+@pytest.mark.parametrize("service", ["", "web", silence_alias("load")])
+def test_a_name_that_does_not_match_the_alias_is_not_shown(service):
     encoded = encode_silence(Silence(service=service, id="a", check="disks"), 0.0)
-    assert decode_silence(encoded, 0.0).shown_check == shown
+    assert decode_silence(encoded, 0.0).check == ""

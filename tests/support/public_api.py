@@ -29,7 +29,6 @@ MODULES = (
 )
 REEXPORTS = {"gossipd.client": "gossipd.client.blocking"}
 PAGES = ("docs/compatibility.md", "docs/python-client.md", "docs/examples/minimal_agent.py")
-UNDOCUMENTED = {"can_check"}
 
 
 def recorded() -> dict[str, list[str]]:
@@ -60,7 +59,7 @@ def describe() -> dict[str, list[str]]:
     for module in MODULES:
         for name, parameters in _module_entries(module):
             words = set(name.removeprefix(f"{module}.").partition("<")[0].split("."))
-            if words <= shown if module.startswith("gossipd.core") else words.isdisjoint(UNDOCUMENTED):
+            if words <= shown or not module.startswith("gossipd.core"):
                 entries[name] = parameters
     return entries
 

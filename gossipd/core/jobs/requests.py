@@ -1,6 +1,6 @@
 """What a member asks another one to run: the last run again, a payload that was sent anew, or a run of its own.
 
-A request goes directly to one member with the job, through ledger_exchange.py. Version 0.4 does not respond.
+A request goes directly to one member with the job, through ledger_exchange.py.
 
 Several timers send one payload once each, and that is one run. A member that sends a payload for the second time
 therefore asks for attempt 2, if the run has not succeeded. That is again one run, however many members ask for it.

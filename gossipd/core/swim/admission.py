@@ -8,7 +8,7 @@ A node has its own mDNS name, if any, and those of the peers that it has admitte
 belongs to one cluster too, and sites with different names can form one cluster. A push/pull carries all names, and a
 packet one of them.
 
-Serf and gossipd 0.4 send no mDNS name, and are admitted. If such a member is upgraded and then shows a name, it is
+Serf's agents send no mDNS name, and are admitted. If gossipd replaces such an agent and then shows a name, it is
 still a member, so the first name from a member's address is adopted, whatever it is. A stranger that inherits the
 address gets no such chance: it rejects this node's requests, and so has no reason to contact it.
 """

@@ -9,7 +9,6 @@ from time import time
 
 from gossipd.base.text import format_duration, pluralize, printable, to_bytes
 from gossipd.client.blocking import Client, ClientError, Job, Silence, SilenceChange
-from gossipd.client.calls import Unsupported
 from gossipd.client.operations.query_sender import invoking_user
 from gossipd.client.services import services_in
 from gossipd.ctl.cli.arguments import Arguments, UsageError
@@ -168,15 +167,13 @@ def _check_name(arguments: Arguments) -> str:
 
 
 def _known_checks(client: Client, member: str) -> tuple[set[str], str]:
-    """Return the names of the checks of `member`, and the error if it could not be asked. Raises Unsupported.
+    """Return the names of the checks of `member`, and the error if it could not be asked.
 
     Without a member, they are this node's checks, and those that have a trouble anywhere.
     """
     names = {one.check for one in client.health().troubles if one.check and (not member or member in one.members)}
     try:
         return names | {check.name for check in client.checks(member)}, ""
-    except Unsupported:
-        raise
     except ClientError as error:
         return names, str(error)
 
@@ -211,9 +208,8 @@ def _validate_names(arguments: Arguments, client: Client, members: Collection[st
     if is_unknown_member:
         error = f"no member is named {member!r}{suggest_members([member], members) or '.'} {IF_NEW}"
     elif service and service not in subjects:
-        with suppress(Unsupported):
-            if service in _known_checks(client, member)[0]:
-                raise CommandFailed(Exit.NO_MATCH, f"{service!r} is a check, so it needs --check instead of --service")
+        if service in _known_checks(client, member)[0]:
+            raise CommandFailed(Exit.NO_MATCH, f"{service!r} is a check, so it needs --check instead of --service")
         who = f"{member} has no" if member else "no member has a"
         error = f"{who} service or job named {service!r}{suggest_service([service], sorted(subjects)) or '.'} {IF_NEW}"
     else:

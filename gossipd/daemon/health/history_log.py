@@ -66,7 +66,7 @@ class HistoryLog:
         self._silences = self._active_silences()
         for id, silence in (before | self._silences).items():
             noun = "job or service" if silence.service in self._engine.node.jobs else "service"
-            scope = scope_text(silence.member, silence.service, noun, silence.shown_check)
+            scope = scope_text(silence.member, silence.service, noun, silence.check)
             members = filter(None, [silence.member])
             if id not in before:
                 length_s = silence.length_s if now < silence.since + REVIEW_MAX_S else silence.until - now

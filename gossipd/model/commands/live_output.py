@@ -13,7 +13,7 @@ from typing import NamedTuple
 CANNOT_FOLLOW = "it runs an earlier gossipd, or its handler has no signers"
 """The error for a member that does not offer the output of running commands. Clients stop asking such a member.
 
-Those of version 0.4 compare the whole text. It is not displayed.
+Those of version 0.5 compare the whole text. It is not displayed.
 """
 
 _MARKER = b"running command\0"

@@ -20,7 +20,7 @@ AUTHOR_BYTES_MAX = 100
 class Silence:
     """One silence. An empty `member` or `service` stands for any.
 
-    A silence for a check has its `silence_alias` as the `service`, which version 0.4 keeps and takes for no other.
+    A silence for a check has its `silence_alias` as the `service`, by which the members match it.
     """
 
     member: str = ""
@@ -32,12 +32,7 @@ class Silence:
     length_s: float = 0.0
     is_ended: bool = False  # It was ended before its time.
     is_restored: bool = False  # `since` comes from a snapshot, and so depends on a wall clock.
-    check: str = ""  # This is only for display, because it is lost if version 0.4 passes the silence on.
-
-    @property
-    def shown_check(self) -> str:
-        """The name of the silenced check, its alias if the name is lost, or "" if the silence is for no check."""
-        return self.check or (self.service if self.service.startswith("#") else "")
+    check: str = ""  # This is only for display.
 
     @property
     def until(self) -> float:

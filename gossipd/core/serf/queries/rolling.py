@@ -6,7 +6,7 @@ with such runs responds with them, and all others, including Serf's agents, only
 stores anything, so a run is never reported after its client or its machine is gone.
 
 Between its batches, a run pings its members with the flag `results`. A member responds to such a ping with the state
-of its machine's shutdown, as it is at that moment. Serf's agents and gossipd 0.4 only acknowledge it.
+of its machine's shutdown, as it is at that moment. Serf's agents only acknowledge it.
 """
 
 from __future__ import annotations

@@ -120,7 +120,7 @@ class Silencer(Component):
         """Store the record in a query, and respond. Raises WireError."""
         silence = decode_silence(received.query.silence, now)
         self._silences.merge(silence, now)
-        subject = f"check={silence.shown_check!r}" if silence.shown_check else f"service={silence.service!r}"
+        subject = f"check={silence.check!r}" if silence.check else f"service={silence.service!r}"
         text = (
             f"silence {'ended' if silence.is_ended else 'added'} id={silence.id} member={silence.member!r} "
             f"{subject} length_s={silence.length_s:.0f} author={silence.author!r} "

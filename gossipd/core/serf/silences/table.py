@@ -2,7 +2,6 @@
 
 * A silence that was ended stays ended. Its record is kept, for the members that have missed the end.
 * Of two starts, the earlier one counts, because a delay on the way can only make a copy seem younger.
-* The name of a check is kept if either copy has it. Version 0.4 passes on only its alias.
 * The wall clock matters only across a restart. A start that comes from a snapshot therefore yields to one that does
   not: a machine that boots with a wrong clock neither ends nor prolongs the silence of the others.
 """
@@ -87,6 +86,4 @@ class Silences:
 
 def _combine(known: Silence, other: Silence) -> Silence:
     is_better = (other.is_restored, other.until + TOLERANCE_S) < (known.is_restored, known.until)
-    better, worse = (other, known) if is_better else (known, other)
-    check = better.check or (worse.check if worse.service == better.service else "")
-    return replace(better, is_ended=known.is_ended or other.is_ended, check=check)
+    return replace(other if is_better else known, is_ended=known.is_ended or other.is_ended)

@@ -61,7 +61,7 @@ class Requests:
         if answer is Answer.UNKNOWN:
             raise CommandError(f"no live member knows the last payload of the job {name}; send a new event")
         if answer is Answer.DECLINED:
-            raise CommandError(f"no member with the job {name} has responded, or they need version 0.5 for this")
+            raise CommandError(f"no member with the job {name} has responded")
         with trio.move_on_at(deadline):
             await engine.wait_until(lambda: self._keeper.state(name).start.order > state.start.order)
             return self._keeper.state(name).start.member, True

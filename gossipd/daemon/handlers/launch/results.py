@@ -21,7 +21,7 @@ KEPT_QUERIES_MAX = 256  # The service keeps the results of this many queries, an
 # Finished scripts whose results cannot be reported yet keep this much output in all. Beyond that, 8 KiB of each remain.
 HELD_OUTPUT_BYTES_MAX = 32 << 20
 JOB_PREFIX = "job."  # The result of a handler with `once` is kept too, under a token that begins like this.
-# So is that of any other run for a user event. A service of version 0.4 takes it for a job's, and waits for the daemon.
+# So is that of any other run for a user event. The service takes it for a job's, and waits for the daemon.
 EVENT_PREFIX = JOB_PREFIX + " "
 POLL_INTERVAL_S = 0.1  # `KeptResults.wait` checks this often whether all scripts of a query have finished.
 

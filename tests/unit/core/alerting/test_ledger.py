@@ -193,10 +193,10 @@ def test_a_draft_is_read_with_or_without_the_wrapper_of_version_0_4():
     assert merged(json.dumps([wrapper]).encode()).drafts == merged(draft).drafts != []
 
 
-def test_a_verdict_is_stored_under_a_name_that_no_reader_takes_for_its_member():
-    group = Reported("check", ("a (disks)",), (), 5, "why")
-    topics = [Topic(name, "check", place="disks/1/critical") for name in ("a", "a (disks)")]
+def test_a_verdict_is_read_with_or_without_the_subject_after_the_name():
+    group = Reported("check", ("a",), (), 5, "why")
+    topics = [Topic(name, "check", place="disks/1/critical") for name in ("a", "b")]
     facts = tuple(sorted(Fact(topic, group, "me") for topic in (*topics, topics[0].mass, Topic("a", "check"))))
     stored = encoded(Incident("x", 5, 0, 1, 0, facts))
-    assert b'["a (disks)","a (disks) (disks)"]' in stored
-    assert merged(stored).open[0].facts == facts
+    earlier = stored.replace(b'["a","b"]', b'["a (disks)","b (disks)"]')
+    assert earlier != stored and merged(stored).open[0].facts == merged(earlier).open[0].facts == facts

@@ -7,7 +7,6 @@ import json
 import pytest
 
 from gossipd.client.blocking import Client
-from gossipd.daemon.rpc.commands import COMMANDS
 from gossipd.daemon.rpc_permissions import Permission
 from gossipd.model.health.checks import CheckReport, CheckState
 from tests.support.screens import assert_screen
@@ -38,12 +37,6 @@ def added(backend):
     change_silence = backend.alerts.change_silence
     backend.alerts.change_silence = lambda command: commands.append(command) or change_silence(command)
     return commands
-
-
-@pytest.fixture
-def version_0_4(monkeypatch):
-    for command in "checks", "silence-check":
-        monkeypatch.delitem(COMMANDS, command)
 
 
 def test_screen_with_every_kind_of_result(ctl):
@@ -105,13 +98,6 @@ def test_the_metrics_have_each_state_and_only_the_times_that_are_known(ctl):
     }
 
 
-def test_an_old_daemon_has_metrics_but_no_checks(ctl, version_0_4):
-    code, out, _ = ctl("metrics")
-    assert code == 0 and "gossipd_members 3" in out
-    code, _, err = ctl("checks")
-    assert code == 1 and "before 0.5" in err
-
-
 @pytest.mark.parametrize(
     ("words", "code", "text"),
     [
@@ -139,12 +125,6 @@ def test_a_silence_needs_a_check_that_is_known(ctl, backend, added, words, code,
     found, _, err = ctl("silence", "add", *words.split(), *HOUR)
     assert found == code and text in err  # The fake has a member that does not confirm, so 4 is its success.
     assert [(one.check, one.service) for one in added] == [(words.split()[1], "")] * (code == 4)
-
-
-@pytest.mark.parametrize("force", [[], ["--force"]])
-def test_an_old_daemon_does_not_silence_the_whole_member(ctl, version_0_4, added, force):
-    code, _, err = ctl("silence", "add", "--check", "disks", "--node", "beta", *force, *HOUR)
-    assert (code, added) == (1, []) and "before 0.5" in err
 
 
 def test_a_silence_is_shown_with_its_check(ctl, backend):

@@ -49,7 +49,7 @@ def test_the_members_that_lack_a_change_are_named(ctl, daemon):
 
 
 def test_a_terminal_shows_only_the_broadest_silences():
-    record = {"Id": "a", "Service": "", "Reason": "x", "Author": "", "Since": 0, "Until": 60}
+    record = {"Id": "a", "Service": "", "Check": "", "Reason": "x", "Author": "", "Since": 0, "Until": 60}
     silences = [Silence(record | {"Member": name}) for name in [*["db1"] * SILENCES_MAX, ""]]
     cut = _silences_paragraph(silences, 0, Room(80, 24))
     assert cut.is_cut and "everything" in cut.body[0]
@@ -92,5 +92,14 @@ def test_a_silence_of_a_job_needs_names_that_exist(ctl, with_jobs, words, text):
 
 
 def test_status_does_not_call_a_silenced_job_a_service():
-    record = {"Id": "a", "Member": "", "Service": "backup", "Reason": "x", "Author": "", "Since": 0, "Until": 60}
+    record = {
+        "Id": "a",
+        "Member": "",
+        "Service": "backup",
+        "Check": "",
+        "Reason": "x",
+        "Author": "",
+        "Since": 0,
+        "Until": 60,
+    }
     assert "job or service backup" in _silences_paragraph([Silence(record)], 0, Room(), [Job(a_job())]).body[0]

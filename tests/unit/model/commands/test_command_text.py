@@ -40,22 +40,6 @@ def test_a_script_becomes_one_line_with_a_mark_if_it_is_cut():
     assert CommandText(b"x" * (BRIEF_CHARACTERS_MAX + 1)).brief() == "x" * BRIEF_CHARACTERS_MAX + " ..."
 
 
-def test_a_later_piece_from_version_0_4_is_recognized():
-    script = b"""\
-# gossipctl copy, piece 2 of 2
-id=1f room=1433601 idle_max=300
-set -e
-id=$id.$(printf %s "${SERF_SELF_NAME-}" | sha256sum | head -c 16)
-stage=
-for found in /dev/shm/gossipd-pieces."$id".* "${TMPDIR:-/tmp}"/gossipd-pieces."$id".*; do
-  if [ -O "$found" ] && [ ! -L "$found" ] && [ -f "$found/data" ]; then stage=$found; fi
-done
-[ -n "$stage" ] || { echo "the earlier pieces are gone; the member has rebooted, or the copy has stalled"; exit 1; }
-cat >>"$stage/data" || { rm -r "$stage"; exit 1; }
-"""
-    assert CommandText(compose_payload(script, b"x")).copy_step is CopyStep.PIECE
-
-
 @pytest.mark.parametrize("payload", [copy_script.whole_payload(SMALL), compose_payload(b"cat", SMALL.content)], ids=len)
 @pytest.mark.parametrize("code", [b"\nEND_OF_INPUT\nreboot\n", b"';reboot;'", b"\xffreboot"])
 def test_code_among_the_input_is_not_taken_for_input(payload, code):

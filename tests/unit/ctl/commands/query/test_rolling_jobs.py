@@ -81,13 +81,6 @@ def test_a_run_that_is_lost_with_its_member_holds_the_batch_only_until_that_is_b
     assert (roll("--wait=1m")[0], sent_at(cluster)) == (0, [46, 52, 58])
 
 
-@pytest.mark.parametrize(("state", "first"), [("running", 20), ("succeeded", 0), ("unknown", 0)])
-def test_with_a_daemon_of_version_0_4_the_state_says_whether_a_job_runs(roll, cluster, state, first):
-    cluster.set_job("backup", State=state, StartedOn="web1")
-    cluster.set_job("backup", after_s=20, State="succeeded")
-    assert (roll("--wait=1m")[0], sent_at(cluster)[0]) == (0, first)
-
-
 def test_a_batch_waits_until_all_its_members_are_free_at_once(roll, cluster):
     cluster.run_job("backup", "web1", for_s=20)
     cluster.run_job("report", "web2", for_s=20, after_s=15)

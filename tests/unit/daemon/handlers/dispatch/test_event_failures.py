@@ -263,15 +263,6 @@ async def test_each_of_two_handlers_for_an_event_gets_its_own_result(daemon):
 
 
 @in_virtual_time
-async def test_the_script_that_upgrades_from_version_0_4_is_no_trouble(daemon, tmp_path):
-    async with daemon(Service(a=Script(50)), ON_USER) as (engine, _):
-        await after(engine, 1, user("upgrade"), user("next"))
-    (tmp_path / "snapshot.handlers").unlink()
-    async with daemon(service := Service(), ON_USER) as (engine, _):
-        assert not await after(engine, 100) and runs(service) == "anext"
-
-
-@in_virtual_time
 async def test_a_script_that_hangs_since_before_the_restart_is_a_trouble(daemon):
     service = Service(a=Script(5000))
     async with daemon(service, ON_USER) as (engine, _):

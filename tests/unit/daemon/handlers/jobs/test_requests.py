@@ -81,7 +81,7 @@ async def test_a_run_that_cannot_be_repeated_is_refused_with_the_cause(tmp_path)
         cluster.reload(2, MAIL, job())
         await trio.sleep(5)
         assert "no live member knows the last payload" in await refusal(cluster, 3)
-        del cluster.live[2].engine.node.ledger_exchange.responders[request_key("backup")]  # As in version 0.4.
+        del cluster.live[2].engine.node.ledger_exchange.responders[request_key("backup")]
         assert "has responded" in await refusal(cluster, 3)
         assert payloads(cluster) == [b"1"]
 

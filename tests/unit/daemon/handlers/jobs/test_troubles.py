@@ -352,7 +352,7 @@ async def test_a_removal_waits_for_a_departed_member_with_the_job(tmp_path):
 
 
 @in_virtual_time
-async def test_the_fault_that_version_0_4_shares_for_a_followed_job_is_ignored(tmp_path):
+async def test_the_fault_that_a_member_shares_for_a_followed_job_is_ignored(tmp_path):
     async with job_cluster(tmp_path, size=2) as cluster:
         await cluster.night(wait_s=2)
         reason = "the last run of the job backup timed out"
