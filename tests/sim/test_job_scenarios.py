@@ -60,21 +60,32 @@ async def test_members_and_alerts_report_a_job_exactly_while_it_lacks_a_success(
     skews = {number: rng.choice([0, 20, -7200, 7200]) for number in range(1, 5)}
     async with job_cluster(tmp_path, candidates=3, updates=rng.random() < 0.5, skews=skews, seed=seed) as cluster:
         story = [skews]
+        owed = []  # These payloads have had neither a success nor a dismissal.
         for _ in range(NIGHTS):
             status = rng.choice([0, 0, 1])
             payload = await cluster.night(status, run_s=RUN_S, wait_s=rng.uniform(4, 1.5 * RUN_S))
             story.append((status, await disturb(cluster, rng)))
             await trio.sleep(CALM_S)
             (run,) = [run for run in cluster.runs("backup") if run.stdin.strip() == payload]
-            is_well = run.end is not None and not status
+            if run.end is None or status:
+                owed.append(payload)
+            is_well = not owed
             assert cluster.states() == {"succeeded"} if is_well else cluster.states() <= {*TROUBLED}, story
             assert await is_cleared(cluster) if is_well else has_open_alert(cluster), (story, cluster.subjects())
             if not is_well and rng.random() < 0.4:
                 story.append("dismissed")
+                owed.clear()
                 assert await cluster.dismiss(rng.randint(1, 4)) == ["backup"]
                 await trio.sleep(CALM_S)
                 assert cluster.states() == {"dismissed"} and await is_cleared(cluster), (story, cluster.subjects())
                 assert "was dismissed without a success" in cluster.mails()[-1]["text"], story
+            elif not is_well and rng.random() < 0.5:
+                story.append("repeated")
+                while owed:
+                    assert cluster.states() <= {*TROUBLED}, story
+                    await cluster.repeat(owed.pop(0))
+                await trio.sleep(CALM_S)
+                assert cluster.states() == {"succeeded"} and await is_cleared(cluster), (story, cluster.subjects())
         assert_all_clears_are_true(cluster, story)
 
 
@@ -83,7 +94,7 @@ def assert_all_clears_are_true(cluster, story):
     for mail in cluster.runs("mail"):
         if "the job backup has succeeded" in json.loads(mail.stdin)["summary"]:
             ended = [run for run in cluster.runs("backup") if run.end is not None and run.end < mail.start]
-            assert ended and cluster.statuses[ended[-1].stdin.strip()] == 0, (story, cluster.subjects())
+            assert ended and ended[-1].status == 0, (story, cluster.subjects())
 
 
 async def is_cleared(cluster):

@@ -167,6 +167,13 @@ class JobCluster:
         await trio.sleep(wait_s)
         return payload
 
+    async def repeat(self, payload, name="backup", run_s=1.0, wait_s=40.0):
+        """Send a payload again from the last member, and let its run succeed."""
+        self.scripts[name] = Script(run_s)
+        if await self.send(max(self.live), payload, name):  # A member that was reinstalled has never sent it.
+            await self.send(max(self.live), payload, name)
+        await trio.sleep(wait_s)
+
     def record(self, number, name="backup"):
         return next((one for one in job_records(self.live[number].engine) if one["Name"] == name), None)
 

@@ -13,7 +13,8 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from gossipd.core.events import UserEvent
-from gossipd.core.jobs.record import event_values, read_event
+from gossipd.core.jobs.failed_runs import labels_of, with_labels, without_labels
+from gossipd.core.jobs.record import event_values, payload_digest, read_event
 from gossipd.core.jobs.table import EARLIER_PAYLOADS_MAX, JobState, Payloads
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
@@ -60,15 +61,26 @@ def unsuccessful(state: JobState) -> list[str]:
     return [*payloads.earlier.split(), *([payloads.last] if payloads.last and lacks_success else [])]
 
 
-def payloads_after(state: JobState, start: int, digest: str) -> Payloads:
-    """Return the payloads once the run with this order and `payload_digest` has started."""
-    earlier = [one for one in unsuccessful(state) if one != digest]
-    return Payloads(start, digest, earlier=" ".join(earlier[-EARLIER_PAYLOADS_MAX:]))
+def owed_labels(state: JobState) -> str:
+    """Return the labels of the payloads whose runs have failed, unless that has been dismissed."""
+    payloads = state.payloads
+    if not state.has_failed:
+        return ""
+    has_last_failed = payloads.label and state.failure.order >= payloads.order > state.success.order
+    return with_labels(payloads.owed, [payloads.label] if has_last_failed else [])
 
 
-def payloads_without(payloads: Payloads, digest: str) -> Payloads:
+def payloads_after(state: JobState, start: int, event: UserEvent) -> Payloads:
+    """Return the payloads once the run with this order has started."""
+    digest = payload_digest(event)
+    earlier = " ".join([one for one in unsuccessful(state) if one != digest][-EARLIER_PAYLOADS_MAX:])
+    if state.schedule.text:
+        return Payloads(start, digest, earlier=earlier)
+    return Payloads(start, digest, earlier=earlier, label=labels_of(event)[0], owed=owed_labels(state))
+
+
+def payloads_without(payloads: Payloads, digest: str, labels: list[str]) -> Payloads:
     """Return the payloads after a success for this one, whose run a later one may have overtaken."""
     earlier = " ".join(one for one in payloads.earlier.split() if one != digest)
-    if earlier == payloads.earlier:
-        return payloads
-    return payloads._replace(revision=payloads.revision + 1, earlier=earlier)
+    rest = payloads._replace(earlier=earlier, owed=without_labels(payloads.owed, labels))
+    return payloads if rest == payloads else rest._replace(revision=payloads.revision + 1)

@@ -6,7 +6,7 @@ State      Condition                                                        Aler
 ---------  ---------------------------------------------------------------  ------
 no member  No live member has had the job for a while.                      begins
 no result  The member of the open run is lost, or a run was recorded so.    begins
-failed     The last failure lies above the last success and dismissal.      begins
+failed     No success or dismissal has made up for a failure.               begins
 missed     The due time has passed by more than a start needs to be known.  begins
 overdue    The wait for a success has passed its limit.                     begins
 unknown    The member of the open run is not alive.                         stays
@@ -19,10 +19,13 @@ whether `no member` or `missed` applies, as after a restart, an alert stays too.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import NamedTuple
 
 from gossipd.base.text import format_duration
+from gossipd.core.jobs.failed_runs import payloads_advice
 from gossipd.core.jobs.members import has_job
+from gossipd.core.jobs.requests import owed_labels, payloads_without
 from gossipd.core.jobs.table import JUST_NOW, Dismissal, JobState, Reset, Result, Wait, time_of
 from gossipd.core.node import Node
 from gossipd.core.serf.members.departures import Stage
@@ -50,6 +53,7 @@ class Verdict(NamedTuple):
     since: float = 0.0
     reason: str = ""
     advice: Advice = ()
+    payloads: str = ""  # The labels of the failed runs, which only administrators may see.
     running_on: str = ""
     is_late: bool = False  # A due time or the limit has passed, which is not the fault of any one member.
     is_settled: bool = False  # An alert about the job may end.
@@ -140,8 +144,14 @@ class _Case:
         failure = self.state.failure
         status = JobStatus.NO_RESULT if failure.failure == NO_RESULT else JobStatus.FAILED
         since = self._now - max(self._wall_time - time_of(failure, self._wall_time), 0.0)
-        remedy = advise(*self._output_advice(failure.member), "to run it again, run:", self._run_command())
-        return self._trouble(status, failure.member, since, f"{LAST_RUN}{self._name} {failure.failure}", remedy)
+        reason = f"{LAST_RUN}{self._name} {failure.failure}"
+        again = advise("to run it again, run:", self._run_command())
+        if failure.order < self.state.success.order:
+            status = JobStatus.FAILED
+            reason = f"the job {self._name} has not succeeded for an earlier event"
+            again = advise("send that event again")
+        remedy = advise(*self._output_advice(failure.member), *again)
+        return self._trouble(status, failure.member, since, reason, remedy)._replace(payloads=owed_labels(self.state))
 
     def missed(self) -> Verdict | None:
         node = self._node
@@ -207,10 +217,14 @@ def with_job_troubles(node: Node, troubles: Iterable[Trouble], wall_time: float,
     """Add the troubles of jobs. A member's fault remains only if the table does not account for it."""
     found = [one for one in troubles if one.job not in node.jobs]
     for name in node.jobs.names():
-        status, member, since, reason, advice, *_ = judge(node, name, wall_time, now)
+        status, member, since, reason, advice, payloads, *_ = judge(node, name, wall_time, now)
         if status in TROUBLED:
             members = () if member in ("", node.name) else (member,)
-            found.append(Trouble(TroubleCause.JOB, members, since, reason, advice, job=name, job_state=status))
+            trouble = Trouble(TroubleCause.JOB, members, since, reason, advice, job=name, job_state=status)
+            if listed := payloads_advice(payloads):
+                private = advise(*listed, *advice)
+                trouble = replace(trouble, advice_parts=private, public_reason=reason, public_advice=advice)
+            found.append(trouble)
     return found
 
 
@@ -239,7 +253,8 @@ def dismissed(node: Node, state: JobState, wall_time: float, now: float, reset: 
     if due.late_s > due.excused_s + GRACE_S:
         gap_s = min(max(due.gap_s, 1), EXCUSE_MAX_S)
         due = due._replace(excused_s=(int(due.late_s) // gap_s + 1) * gap_s)
-    return JobState(failure=failure, dismissal=Dismissal(failure.order), wait=wait, due=due)
+    payloads = payloads_without(state.payloads, "", state.payloads.owed.splitlines())
+    return JobState(failure=failure, dismissal=Dismissal(failure.order), wait=wait, due=due, payloads=payloads)
 
 
 _ENDINGS_WITHOUT_A_RUN: dict[str, str] = {

@@ -120,6 +120,8 @@ class Payloads(NamedTuple):
     last: str = ""
     revision: int = 0  # This grows when a late success takes a digest out of `earlier`.
     earlier: str = ""  # Those whose runs have not succeeded, separated by spaces.
+    label: str = ""  # That of `last` (see failed_runs.py). It is empty for a job with a schedule.
+    owed: str = ""  # The labels of the earlier payloads that keep the job failed.
 
 
 class JobState(NamedTuple):
@@ -142,7 +144,9 @@ class JobState(NamedTuple):
 
     @property
     def has_failed(self) -> bool:
-        return self.failure.order > max(self.success.order, self.dismissal.order)
+        """A scheduled run makes up for an earlier one, but the run for another payload does not."""
+        is_owed = self.payloads.owed and not self.schedule.text
+        return self.failure.order > max(0 if is_owed else self.success.order, self.dismissal.order)
 
     @property
     def was_dismissed(self) -> bool:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from gossipd.config.handlers import AFTER_S
 from gossipd.core.events import Event, MemberEvent
 from gossipd.core.services.recurrence import Recurrence
 from gossipd.core.services.troubles import Explanation, has_left, service_troubles
@@ -14,7 +13,7 @@ from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog, services_of
 from gossipd.model.health.troubles import Trouble, TroubleCause
 from gossipd.model.services.catalog import Catalog, SimilarInstances
-from gossipd.model.services.tags import ServiceState
+from gossipd.model.services.tags import AFTER_S, ServiceState
 
 
 class ServiceTroubles:

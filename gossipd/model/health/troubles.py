@@ -207,7 +207,7 @@ class Trouble:
         if not self.public_reason:
             return self
         if self.public_advice:
-            advice, advice_member = self.public_advice, self.members[0]
+            advice, advice_member = self.public_advice, "" if self.job else self.members[0]
         return replace(
             self, reason=self.public_reason, plural_reason="", advice_parts=advice, advice_member=advice_member
         )

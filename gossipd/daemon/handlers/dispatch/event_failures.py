@@ -1,7 +1,8 @@
-"""Reports the runs for user events that have not succeeded, because nothing else tells the sender of an event.
+"""Reports the runs for user events and member events that have not succeeded, because nothing repeats them.
 
-A failure belongs to a handler and an event name, so that a good run for `ping` does not hide a failed `deploy`. It
-lasts until a later run for that name succeeds, it is dismissed, or the handler is removed. Each handler has one fault,
+A failure belongs to a handler and an event's name or kind, so that a good run for `ping` does not hide a failed
+`deploy`. It lasts until a later run makes up for it (core/jobs/failed_runs.py), it is dismissed, or the handler is
+removed. One for members also expires, because an administrator cannot send its event again. Each handler has one fault,
 which describes its latest failure. For handlers with `once`, only lost runs count here; see handlers/jobs/.
 """
 
@@ -10,19 +11,17 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping
 
-from gossipd.base.text import printable
 from gossipd.config.handlers import Handler
-from gossipd.core.events import UserEvent
+from gossipd.core.events import MemberEvent, UserEvent
+from gossipd.core.jobs.failed_runs import label_of, longest_after_s, payloads_advice
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.dispatch.edits import digest_of
-from gossipd.daemon.handlers.dispatch.faults import HandlerFaults
+from gossipd.daemon.handlers.dispatch.faults import FAILURE_KEPT_S, HandlerFaults
 from gossipd.daemon.handlers.dispatch.handler_notes import Failure, Note
 from gossipd.daemon.handlers.jobs.runs import OUTPUT_ADVICE
 from gossipd.model.health.advice import advise, command, shell_word
 
 NAMES_MAX = 32  # A handler's failures are kept apart for this many event names, which any member can choose.
 OTHER_NAMES = "*"  # The failures for further names share this label, so no success ends them.
-LABEL_MAX = 48  # A longer name is abbreviated to this many characters.
 
 log = logging.getLogger("gossipd.handlers")
 
@@ -35,6 +34,7 @@ class EventFailures:
         self._faults = faults
         self._on_change = on_change
         self._notes: Mapping[Handler, Note] = {}
+        engine.faults.add_poll(self._expire)
 
     def replace(self, notes: Mapping[Handler, Note], inherited: Iterable[tuple[Handler, str, Failure]]) -> None:
         """Follow these handlers, whose notes are blank, and give them the failures of their predecessors by label."""
@@ -44,26 +44,52 @@ class EventFailures:
         for handler, label, failure in inherited:
             self._add(handler, label, failure)
 
-    def note_failure(self, handler: Handler, event_name: str, outcome: str, order: int) -> None:
-        """Record a failed run. `outcome` follows the words "its last run", and `order` grows with each event."""
-        if not handler.once:
-            self._add(handler, label_of(event_name), Failure(outcome, int(self._wall_time()), order=order))
+    def note_end(
+        self, handler: Handler, event: MemberEvent | UserEvent, outcome: str, arrived_at: float, order: int = 0
+    ) -> None:
+        """Record how a run has failed, in words that follow "its last run", or its success if `outcome` is "".
 
-    def note_loss(self, handler: Handler, label: str, outcome: str, ltime: int, order: int) -> None:
+        `arrived_at` is the wall time of the event's arrival, and `order` grows with each user event.
+        """
+        if handler not in self._notes:
+            return
+        label = label_of(event.name) if isinstance(event, UserEvent) else event.kind
+        if not outcome:
+            self._note_success(handler, label, event, arrived_at, order)
+        elif not handler.once:
+            self._add(handler, label, Failure(outcome, int(self._wall_time()), order=order), event)
+
+    def note_loss(
+        self, handler: Handler, label: str, outcome: str, ltime: int, order: int, event: UserEvent | None = None
+    ) -> None:
         """Record a run that will not take place. The events up to `ltime` are earlier, even if they run later."""
-        self._add(handler, label, Failure(outcome, int(self._wall_time()), ltime + 1, order))
+        self._add(handler, label, Failure(outcome, int(self._wall_time()), ltime + 1, order), event)
 
     def precedes_loss(self, handler: Handler, event: UserEvent) -> bool:
         """Return True if an event from before the restart is earlier than a lost run with the same name."""
         failure = self._notes[handler].failures.get(label_of(event.name))
         return bool(failure and event.is_replay and event.ltime < failure.ltime)
 
-    def note_success(self, handler: Handler, event_name: str, order: int) -> None:
+    def _note_success(
+        self, handler: Handler, label: str, event: MemberEvent | UserEvent, arrived_at: float, order: int
+    ) -> None:
         failures = self._notes[handler].failures
-        label = label_of(event_name)
-        if label in failures and failures[label].order < order:
+        if not (failure := failures.get(label)) or failure.order > order:
+            return
+        if runs := failure.runs.after_success(event, arrived_at - failure.at, self._engine.node.members()):
+            is_retry = runs != failure.runs._replace(is_last=False)  # The outcome may be that of the retried run.
+            failures[label] = failure._replace(runs=runs, outcome="has failed" if is_retry else failure.outcome)
+        else:
             del failures[label]
-            self._update(handler)
+        self._update(handler)
+
+    def _expire(self) -> None:
+        for handler, note in self._notes.items():
+            for label, failure in [*note.failures.items()]:
+                excess_s = self._wall_time() - failure.at - FAILURE_KEPT_S
+                if failure.runs.members and excess_s >= 0 and excess_s >= longest_after_s(self._engine.node.members()):
+                    del note.failures[label]
+                    self._update(handler)
 
     def dismiss(self, name: str) -> list[str]:
         """End the failures for the event with this name, or for all if it is "". Return their names."""
@@ -74,16 +100,18 @@ class EventFailures:
                 dismissed.add(label)
                 self._update(handler)
         if dismissed:
-            log.info("failed runs for user events dismissed names=%r", sorted(dismissed))
+            log.info("failed runs dismissed names=%r", sorted(dismissed))
         return sorted(dismissed)
 
-    def _add(self, handler: Handler, label: str, failure: Failure) -> None:
+    def _add(
+        self, handler: Handler, label: str, failure: Failure, event: MemberEvent | UserEvent | None = None
+    ) -> None:
         failures = self._notes[handler].failures
         label = label_among(failures, label)
-        if label not in failures or failures[label].order <= failure.order:
-            failures.pop(label, None)
-            failures[label] = failure
-            self._update(handler)
+        earlier = failures.pop(label, failure)
+        runs = earlier.runs.after_failure(event) if event else earlier.runs
+        failures[label] = (failure if earlier.order <= failure.order else earlier)._replace(runs=runs)
+        self._update(handler)
 
     def _update(self, handler: Handler) -> None:
         self._on_change()
@@ -92,13 +120,17 @@ class EventFailures:
             self._engine.faults.clear((self, handler))
             return
         *others, label = failures
-        run = "a run for one of many events" if label == OTHER_NAMES else f"its last run for the event {label}"
-        words = f"has not succeeded: {run} {failures[label].outcome}"
+        runs = failures[label].runs
+        run = f"{'its last' if runs.is_last else 'an earlier'} run for the event {label}"
+        if label == OTHER_NAMES:
+            run = "a run for one of many events"
+        words = f"has not succeeded: {run} {failures[label].outcome}{runs.for_members()}"
         if others:
             words += f"; other events without a success: {len(others)}"
         advice = advise(
+            *payloads_advice(runs.payloads),
             *OUTPUT_ADVICE,
-            "send the event again, or to dismiss this, run:",
+            "to dismiss this, run:" if runs.members else "send the event again, or to dismiss this, run:",
             command(f"gossipctl reset-failed {shell_word(label)}"),
         )
         age_s = max(self._wall_time() - min(failure.at for failure in failures.values()), 0.0)
@@ -111,11 +143,3 @@ class EventFailures:
 def label_among(labels: Mapping[str, object], label: str) -> str:
     """Return `label`, or OTHER_NAMES if there is no room for it among these."""
     return label if label in labels or len(labels.keys() - {OTHER_NAMES}) < NAMES_MAX else OTHER_NAMES
-
-
-def label_of(event_name: str) -> str:
-    """Return the name, or a substitute that can be shown and typed if it cannot."""
-    if event_name.isprintable() and 0 < len(event_name) <= LABEL_MAX and event_name != OTHER_NAMES:
-        return event_name
-    suffix = f"...{digest_of(event_name)}"
-    return printable(event_name)[: LABEL_MAX - len(suffix)] + suffix

@@ -1,4 +1,4 @@
-"""The file in which a daemon tells the next one which handlers it had, and for which user events they have failed."""
+"""The file in which a daemon tells the next one which handlers it had, and for which events they have failed."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 import trio
 
+from gossipd.core.jobs.failed_runs import FailedRuns
 from gossipd.core.jobs.table import SECONDS_MAX
 from gossipd.core.serf.lamport import LTIME_LIMIT
 from gossipd.core.wire.codec import NAME_MAX
@@ -23,17 +24,18 @@ RETRY_S = 10.0  # A write that has failed is repeated after this time.
 
 
 class Failure(NamedTuple):
-    """How the last run of a handler for one event name has ended."""
+    """How the last run of a handler for one event name, or one kind of member event, has failed."""
 
     outcome: str  # Such as "exited with status 3".
     at: int  # Unix seconds.
     ltime: int = 0  # For a run that was lost, the events below this Lamport time count as earlier after a restart.
     order: int = 0  # The position of the run among those of this process. It is not stored.
+    runs: FailedRuns = FailedRuns()
 
 
 @dataclass(slots=True)
 class Note:
-    """What is stored about one handler for user events or troubles."""
+    """What is stored about one handler for user events, member events or troubles."""
 
     identity: Identity
     alerts_key: str = ""  # This names the ledger of a `trouble` handler.
@@ -87,20 +89,27 @@ def _fields_of(note: Note) -> dict[str, object]:
         "alerts": note.alerts_key,
         "earlier": note.earlier_scripts,
         "failures": [[name, failure.outcome, failure.at, failure.ltime] for name, failure in note.failures.items()],
+        "runs": {name: failure.runs for name, failure in note.failures.items()},
         "unsaved": note.unsaved,
     }
 
 
 def _read_note(fields: dict[str, Any]) -> Note:
-    failures = fields["failures"]
+    runs = {name: FailedRuns.read(values) for name, values in fields.get("runs", {}).items()}
+    failures = {
+        _text(name): Failure(
+            _text(outcome),
+            read_number(at, SECONDS_MAX),
+            read_number(ltime, LTIME_LIMIT + 1),
+            runs=runs.get(name, FailedRuns()),
+        )
+        for name, outcome, at, ltime in fields["failures"]
+    }
     return Note(
         Identity(_text(fields["events"]), _text(fields["script"])),
         _text(fields["alerts"]),
         [_text(script) for script in fields["earlier"]],
-        {
-            _text(name): Failure(_text(outcome), read_number(at, SECONDS_MAX), read_number(ltime, LTIME_LIMIT + 1))
-            for name, outcome, at, ltime in failures
-        },
+        failures,
         {_text(name): read_number(ltime, LTIME_LIMIT) for name, ltime in fields["unsaved"].items()},
     )
 

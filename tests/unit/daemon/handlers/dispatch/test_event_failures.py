@@ -7,8 +7,9 @@ from dataclasses import replace
 import pytest
 import trio
 
+from gossipd.core.jobs.failed_runs import LABEL_MAX
 from gossipd.daemon.handlers.dispatch import dispatcher as dispatcher_module
-from gossipd.daemon.handlers.dispatch.event_failures import LABEL_MAX, NAMES_MAX
+from gossipd.daemon.handlers.dispatch.event_failures import NAMES_MAX
 from gossipd.daemon.handlers.dispatch.faults import CUT_SHORT, FAILURE_KEPT_S, LONG_RUN_S, NO_RESULT
 from gossipd.daemon.handlers.dispatch.handler_notes import RETRY_S
 from gossipd.daemon.handlers.dispatch.service_launcher import CONNECTION_LOST

@@ -23,7 +23,7 @@ from gossipd.daemon.handlers.dispatch.faults import (
 )
 from gossipd.daemon.handlers.dispatch.members_reconciler import CHANGE_WAIT_MAX_S, DEFERRED_MAX_S
 from gossipd.daemon.handlers.dispatch.service_launcher import RETRY_S, ServiceLauncher
-from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, Backlog
+from gossipd.daemon.handlers.launch.ordering import LONG_WAIT_S, QUERY_GRACE_S, Backlog
 from gossipd.daemon.handlers.launch.process import ProcessResult
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service import protocol
@@ -39,7 +39,8 @@ from tests.unit.daemon.handlers.dispatch.test_service_launcher import serve
 from tests.unit.daemon.handlers.support import FakeLauncher, Script, an_engine, emit, query, running, table, user
 
 ON_USER = table("secret", ("user", ""))
-ON_JOIN = table("secret", ("member-join", ""), timeout_s=60)
+ON_QUERY = table("secret", ("query", ""))
+ON_JOIN = table("secret", ("member-join", ""))
 PATIENT = table("secret", ("user", ""), timeout_s=1e6, sets_timeout=True)
 
 
@@ -78,38 +79,15 @@ def exited(status: int) -> ProcessResult:
     return ProcessResult(status, b"", 1.0, False)
 
 
-@pytest.mark.parametrize(
-    ("script", "outcome"),
-    [
-        (Script(status=3, output=b"secret"), "exited with status 3"),
-        (Script(status=-9), "was killed by signal 9"),
-        (Script(duration_s=61), "timed out after 60 s"),
-        (Script(error=HandlerError("secret")), "could not be carried out"),
-    ],
-)
-@in_virtual_time
-async def test_a_handler_for_member_events_is_a_trouble_from_its_second_failure_until_it_succeeds(script, outcome):
-    engine, launcher = an_engine(), FakeLauncher(secret=script)
-    async with running(engine, table("other", ("query", "")), ON_JOIN, launcher=launcher) as dispatcher:
-        assert await after(engine, 100, JOIN) == []
-        assert await after(engine, 100, JOIN) == [f"handler 2 (member-join) keeps failing: its last run {outcome}"]
-        assert "'secret'" in engine.faults.troubles()[0].advice
-        launcher.scripts = {}
-        assert await after(engine, 100, JOIN) == []
-        launcher.scripts = {"secret": script}
-        assert await after(engine, 100, JOIN) == []
-        assert dispatcher.failure_counts() == {"1 query": "0", "2 member-join": "3"}
-
-
 @in_virtual_time
 async def test_failures_end_when_the_handler_has_not_run_for_long_or_is_removed_but_not_with_any_reload():
     engine = an_engine()
-    async with running(engine, ON_JOIN, launcher=FakeLauncher(secret=Script(status=1))) as dispatcher:
-        assert await after(engine, FAILURE_KEPT_S, JOIN, JOIN)
+    async with running(engine, ON_QUERY, launcher=FakeLauncher(secret=Script(status=127))) as dispatcher:
+        assert await after(engine, FAILURE_KEPT_S, query(1), query(2))
         assert not await after(engine, 3)
-        dispatcher.replace([table("other", ("query", "")), ON_JOIN])
-        assert await after(engine, 2, JOIN)
-        emit(engine, JOIN, JOIN)
+        dispatcher.replace([table("other", ("user", "")), ON_QUERY])
+        assert await after(engine, 2, query(3))
+        emit(engine, query(4), query(5))
         dispatcher.replace([])
         assert not reasons(engine) and not await after(engine, 5)
 
@@ -125,15 +103,6 @@ async def test_a_handler_for_queries_fails_only_if_it_gives_no_answer(script, is
         assert bool(await after(engine, 200, query(1), query(2))) == is_trouble
         launcher.scripts = {"secret": Script(status=2)}
         assert not await after(engine, 2, query(3))
-
-
-@in_virtual_time
-async def test_an_answer_to_a_query_does_not_end_the_failures_for_events():
-    handler = table("secret")
-    engine, _, faults = following(handler)
-    for event in (JOIN, JOIN, query(1)):
-        faults.of(handler).note_result(event, exited(1))
-    assert reasons(engine) == ["handler 1 (*) keeps failing: its last run exited with status 1"]
 
 
 @in_virtual_time
@@ -178,7 +147,7 @@ async def test_the_errors_of_a_handler_that_cannot_be_started_are_a_second_troub
     assert await after(engine, RECHECK_S - 1) == ["handler 1 (*) cannot be started", stale]
     assert await after(engine, 1) == [stale]
     for _ in range(2):
-        faults.of(handler).note_error(JOIN, HandlerError("lost"))
+        faults.of(handler).note_error(query(1), HandlerError("lost"))
     assert reasons(engine) == [stale, "handler 1 (*) keeps failing: its last run could not be carried out"]
 
 
@@ -372,12 +341,12 @@ async def test_a_member_that_is_left_out_is_mentioned_and_tried_again_if_a_check
 # The handler service
 
 
-@pytest.mark.parametrize("handlers", [[], [ON_JOIN]])
+@pytest.mark.parametrize("handlers", [[], [ON_QUERY]])
 @in_virtual_time
 async def test_a_missing_socket_of_the_service_is_a_trouble_if_there_are_handlers(tmp_path, handlers):
     engine, path = an_engine(), tmp_path / "handlers.sock"
     async with running(engine, *handlers, launcher=ServiceLauncher(str(path), "")):
-        assert not await after(engine, 5, JOIN, JOIN)
+        assert not await after(engine, 5, query(1), query(2))
         assert len(await after(engine, SERVICE_GRACE_S)) == len(handlers)
         path.touch()
         with pytest.MonkeyPatch.context() as patch:
@@ -414,8 +383,8 @@ async def test_every_kind_of_trouble_ends_with_the_removal_of_its_handler():
     launcher.error = "there is no user ann"
     faults.of(ON_USER).verify_can_run()
     faults.of(ON_USER).note_dropped_event()
-    for event in (JOIN, JOIN, MemberEvent(MEMBERS, [])):
-        faults.of(ON_USER).note_result(event, exited(1))
+    for event in (query(1), query(2), MemberEvent(MEMBERS, [])):
+        faults.of(ON_USER).note_result(event, exited(127))
     assert len(reasons(engine)) == 4
     faults.replace([])
     faults.of(ON_USER).note_error(MemberEvent(MEMBERS, []), HandlerError("lost"))
@@ -533,3 +502,36 @@ async def test_a_script_in_serfs_syntax_that_hangs_is_a_trouble_and_is_not_kille
         assert not await after(engine, LONG_RUN_S - 1, user("a"))
         assert await after(engine, 2) == ["handler 1 (user) has a run that has not ended after 10m"]
         assert not await after(engine, 1e6) and launcher.runs[0].end == 1e6
+
+
+@in_virtual_time
+async def test_a_queue_that_moves_is_no_trouble_between_two_runs():
+    engine, launcher = an_engine(), FakeLauncher(secret=Script(10))
+    async with running(engine, ON_USER, launcher=launcher):
+        emit(engine, *(user("deploy", ltime) for ltime in range(12)))
+        for number in range(1, 9):
+            await trio.sleep_until(10 * number)
+            for _ in range(50):  # This looks after every step of the change from one run to the next.
+                assert not reasons(engine)
+                await trio.lowlevel.checkpoint()
+
+
+@pytest.mark.parametrize(("busy_s", "starts"), [(2 + QUERY_GRACE_S, [0, 32]), (4 + QUERY_GRACE_S, [0])])
+@in_virtual_time
+async def test_a_query_does_not_start_long_after_its_timeout(caplog, busy_s, starts):
+    engine, launcher = an_engine(), FakeLauncher(secret=Script(busy_s))
+    async with running(engine, ON_QUERY, launcher=launcher):
+        await after(engine, 200, *(replace(query(id), deadline=3) for id in (1, 2)))
+    assert launcher.starts() == starts
+    assert ("earlier runs were still in progress after 33 s" in caplog.text) == (len(starts) == 1)
+
+
+@in_virtual_time
+async def test_a_script_that_hangs_is_a_trouble_when_it_has_kept_out_two_queries():
+    engine = an_engine()
+    async with running(engine, ON_QUERY, launcher=FakeLauncher(secret=Script(100))):
+        events = (replace(query(id), deadline=3) for id in (1, 2, 3))
+        assert await after(engine, 34, *events) == [
+            "handler 1 (query) keeps failing: its last run could not be carried out"
+        ]
+        assert not await after(engine, 70)

@@ -165,7 +165,7 @@ async def test_a_success_on_any_member_ends_the_failure(handler, runner):
         await cluster[0].send(b"monday", 2 * REVIEW_S)
         assert [bool(machine.troubles()) for machine in cluster] == [True, handler.unique]
         cluster[0].launcher.scripts.clear()
-        cluster[runner].dispatcher._run_once_handlers("backup", UserEvent("backup", b"tuesday", 9, False))
+        cluster[runner].dispatcher._run_once_handlers("backup", UserEvent("backup", b"monday", 9, False, attempt=2))
         await trio.sleep(2 * REVIEW_S)
         assert not cluster[0].troubles()
 

@@ -37,9 +37,9 @@ DISMISSED = "All clear: the job backup was dismissed without a success"
 async def test_each_job_of_a_member_has_its_own_alert_and_all_clear(tmp_path):
     async with job_cluster(tmp_path, job(), job("report"), size=3) as cluster:
         await cluster.night(2, "report", wait_s=20)
-        await cluster.night(1, wait_s=20)
+        payload = await cluster.night(1, wait_s=20)
         assert len(cluster.troubles(1)) == len(cluster.troubles(3)) == 2
-        await cluster.night(0, wait_s=30)
+        await cluster.repeat(payload, wait_s=30)
         assert await cluster.dismiss(3, "") == ["report"] and not cluster.troubles(3)
         await trio.sleep(30)
         assert not cluster.troubles(1) and not cluster.live[1].engine.faults.troubles()
@@ -54,9 +54,9 @@ async def test_each_job_of_a_member_has_its_own_alert_and_all_clear(tmp_path):
 
 @pytest.mark.parametrize("fate", ["forgotten", "failed", "reinstalled", "rebooted"])
 @in_virtual_time
-async def test_a_run_whose_member_dies_is_a_trouble_until_the_next_success(tmp_path, fate):
+async def test_a_run_whose_member_dies_is_a_trouble_until_it_is_repeated(tmp_path, fate):
     async with job_cluster(tmp_path) as cluster:
-        await cluster.night(run_s=300, wait_s=5)
+        payload = await cluster.night(run_s=300, wait_s=5)
         await cluster.kill(1)
         await trio.sleep(20)
         assert cluster.states() == {"unknown"}
@@ -70,7 +70,7 @@ async def test_a_run_whose_member_dies_is_a_trouble_until_the_next_success(tmp_p
             cluster.boot(1)
         await trio.sleep(40)
         assert cluster.states() == {"no result"}
-        await cluster.night(run_s=40, wait_s=30)
+        await cluster.repeat(payload, run_s=40, wait_s=30)
         assert cluster.states() == {"no result"} and len(cluster.subjects()) == 1
         await trio.sleep(50)
         alert, over = cluster.subjects()
@@ -420,3 +420,42 @@ def test_an_older_record_gives_only_its_own_failure_and_only_once():
 def test_a_reset_during_a_run_on_an_older_member_is_no_success():
     news = news_in([3], (4, "n1", ""), 3)
     assert news.dismissal.order and not news.success.order and news.start.timeout_s == UNKNOWN_TIMEOUT_S
+
+
+EARLIER = "the job backup has not succeeded for an earlier event"
+
+
+def job_advice(cluster, number):
+    (trouble,) = (one for one in cluster.live[number].backend.health.troubles() if one.cause == "job")
+    return trouble.advice.partition(";")[0], trouble.without_secrets(()).advice
+
+
+@in_virtual_time
+async def test_the_success_for_another_payload_does_not_end_the_failure_of_a_job(tmp_path):
+    async with job_cluster(tmp_path) as cluster:
+        for status in 1, 0, 2, 0:
+            await cluster.night(status, wait_s=3)
+        await trio.sleep(600)
+        await cluster.night()
+        assert [mail["state"] for mail in cluster.mails()] == ["begun"]
+        assert cluster.states() == {"failed"} and cluster.troubles(4) == [EARLIER]
+        private, public = job_advice(cluster, 4)
+        assert private == "without a success: backup 1, backup 3"
+        assert "send that event again" in public and "backup 1" not in public + json.dumps(cluster.mails())
+        await cluster.repeat(b"3")
+        assert job_advice(cluster, 1)[0] == "without a success: backup 1"
+        await cluster.repeat(b"1")
+        assert cluster.states() == {"succeeded"} and cluster.subjects()[1:] == [SUCCEEDED(1)]
+
+
+@in_virtual_time
+async def test_a_dismissed_payload_does_not_return_with_the_failure_of_another(tmp_path):
+    async with job_cluster(tmp_path) as cluster:
+        for status in 1, 0:
+            await cluster.night(status, wait_s=3)
+        await cluster.night(1, run_s=10, wait_s=3)
+        assert await cluster.dismiss(3) == ["backup"]
+        await trio.sleep(20)
+        assert job_advice(cluster, 4)[0] == "without a success: backup 3"
+        await cluster.repeat(b"3")
+        assert cluster.states() == {"succeeded"}

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from gossipd.config.handlers import Handler
-from gossipd.daemon.handlers.launch.ordering import Backlog, RunOrder
+from gossipd.daemon.handlers.launch.ordering import HOLD_POLL_S, MEMBER_HOLD_S, Backlog, RunOrder
 from tests.support.virtual import in_virtual_time
 
 
@@ -113,11 +113,11 @@ async def test_a_run_waits_for_the_last_of_several_predecessors():
 async def test_a_long_wait_is_reported_once_with_the_script_that_is_running():
     async with trio.open_nursery() as nursery:
         timeline = Timeline(nursery)
-        timeline.add(1, "stuck", ["ann"], duration_s=100)
+        timeline.add(1, "stuck", ["ann"], duration_s=50)
         timeline.add(2, "direct", ["ann", "bea"])
         timeline.add(3, "indirect", ["bea"])
     assert sorted(timeline.long_waits) == [(30, "direct", "stuck"), (30, "indirect", "stuck")]
-    assert timeline.starts == {1: 0, 2: 100, 3: 110}
+    assert timeline.starts == {1: 0, 2: 50, 3: 60}
 
 
 @in_virtual_time
@@ -134,3 +134,38 @@ async def test_a_backlog_has_the_start_of_the_running_script_and_each_waiting_ru
         assert order.backlogs() == [Backlog(first, 0, [(second, 0), (third, 2)])]
     async with ticket:
         assert order.backlogs() == [Backlog(second, 5, [(third, 2)])]
+
+
+@pytest.mark.parametrize(("queue", "failed_at", "start"), [("", 10, MEMBER_HOLD_S), ("", 500, 500), ("q", 10, 1000)])
+@in_virtual_time
+async def test_a_script_that_hangs_holds_up_others_only_for_a_while_unless_they_share_a_queue(queue, failed_at, start):
+    async with trio.open_nursery() as nursery:
+        timeline = Timeline(nursery)
+        timeline.add("hung", "join", ["ann"], queue, duration_s=1000)
+        await trio.sleep(failed_at)
+        timeline.add("failed", "remove", ["ann"], queue)
+        timeline.add("updated", "update", ["ann"], queue)
+    assert timeline.starts == {"hung": 0, "failed": start, "updated": start + 10}
+
+
+@in_virtual_time
+async def test_the_runs_behind_a_script_that_hangs_keep_their_order_and_hold_up_no_other_script():
+    async with trio.open_nursery() as nursery:
+        timeline = Timeline(nursery)
+        timeline.add(1, "join", ["ann"], duration_s=1000)
+        timeline.add(2, "join", ["bea"])
+        timeline.add(3, "remove", ["bea"])
+        await trio.sleep(200)
+        timeline.add(4, "join", ["cat"])
+        timeline.add(5, "remove", ["cat"])
+    assert timeline.starts == {1: 0, 2: 1000, 3: MEMBER_HOLD_S, 4: 1010, 5: 200}
+
+
+@in_virtual_time
+async def test_a_long_queue_that_moves_is_not_overtaken():
+    async with trio.open_nursery() as nursery:
+        timeline = Timeline(nursery)
+        for name in "abcd":
+            timeline.add(name, "join", [name], duration_s=MEMBER_HOLD_S - HOLD_POLL_S)
+        timeline.add("failed", "remove", ["d"])
+    assert timeline.starts["failed"] == 4 * (MEMBER_HOLD_S - HOLD_POLL_S)
