@@ -128,6 +128,14 @@ def test_neighbours_find_each_other_although_they_send_from_other_addresses(site
     assert (a.ctl("reachability")[0], b.ctl("reachability")[0]) == (0, 0)
 
 
+def test_a_join_by_mdns_advises_no_setting(site: Site) -> None:
+    a, b = (site.daemon(name, "--discover", "app") for name in "ab")
+    a.start()
+    b.start()
+    wait_until_all_alive(a, b)
+    assert "network.trusted" not in a.log_text() + b.log_text()
+
+
 def test_a_serf_agent_that_only_asks_by_mdns_joins_at_its_first_attempt(site: Site) -> None:
     a, b = site.daemon("a", "--discover", "app"), site.serf("b", "-discover=app", "-iface=eth0")
     a.start()

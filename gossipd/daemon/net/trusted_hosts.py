@@ -115,7 +115,7 @@ class TrustedHosts:
         """Find out from which address a new member sends, before any of its messages is lost."""
         if isinstance(event, MemberEvent) and event.kind == MEMBER_JOIN:
             for member in event.members:
-                if member.name != self._node.name and not self._needs_no_proof(member.address[0]):
+                if member.name != self._node.name and not self.needs_no_proof(member.address[0]):
                     self._run_in_core(partial(self._aliases.find, member.address))
 
     def _note_change(self) -> None:
@@ -125,7 +125,7 @@ class TrustedHosts:
 
     def includes(self, host: str, now: float) -> bool:
         """Return True unless `host` is a stranger. A node that requires encryption has no strangers."""
-        return self._needs_no_proof(host) or self._is_known(host, now) or self._is_expected(host, now)
+        return self.needs_no_proof(host) or self._is_known(host, now) or self._is_expected(host, now)
 
     def admits_packet(self, data: bytes, host: str, now: float) -> bool:
         """Return True if this packet from `host` may be passed to the node, which the caller must then do at once."""
@@ -147,7 +147,7 @@ class TrustedHosts:
             self._node.keyring, label, False, os.urandom, verify_incoming=False, verify_outgoing=swim.verify_outgoing
         )
 
-    def _needs_no_proof(self, host: str) -> bool:
+    def needs_no_proof(self, host: str) -> bool:
         """Return True if the settings alone admit `host`."""
         swim = self._node.config.swim
         if swim.verify_incoming and self._node.keyring:

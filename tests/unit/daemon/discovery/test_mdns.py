@@ -175,9 +175,10 @@ def test_gossip_reaches_the_families_of_its_socket(bound, families):
 
 
 @pytest.mark.parametrize(
-    ("alive", "draw", "delay_s"), [(0, 0.5, 0.0), (1, 0.0, 1.0), (40, 0.5, 3.0), (5000, 0.5, 16.0)]
+    ("alive", "trusted", "draw", "delay_s"),
+    [(0, True, 0.5, 0.0), (0, False, 0.5, 1.0), (1, True, 0.0, 1.0), (40, True, 0.5, 3.0), (5000, True, 0.5, 16.0)],
 )
-def test_the_delay_before_joining_a_discovered_node_grows_with_the_cluster(monkeypatch, alive, draw, delay_s):
+def test_the_delay_before_joining_a_discovered_node_grows_with_the_cluster(monkeypatch, alive, trusted, draw, delay_s):
     delays = []
     node = SimpleNamespace(
         name="ann",
@@ -187,7 +188,7 @@ def test_the_delay_before_joining_a_discovered_node_grows_with_the_cluster(monke
         rejoiner=SimpleNamespace(offer=lambda source, addresses, delay_s: delays.append(delay_s)),
     )
     engine = SimpleNamespace(node=node, port=node, count=[].append, run_in_core=lambda step: step())
-    engine.trusted = SimpleNamespace(offer=lambda source, addresses: None)
+    engine.trusted = SimpleNamespace(offer=lambda source, addresses: None, needs_no_proof=lambda host: trusted)
     monkeypatch.setattr(discovery, "Random", lambda: SimpleNamespace(random=lambda: draw))
     driver = discovery.MdnsDriver(engine, SimpleNamespace(config=Config(discovery=LO)), tasks=None)
     driver.offer_addresses([("127.0.0.2", 7946)])
