@@ -16,12 +16,10 @@ from gossipd.config.handlers import Handler
 from gossipd.config.keyring import credential_key
 from gossipd.config.loader import config_files, load
 from gossipd.daemon.settings.validation import resolve_permissions
-from gossipd.daemon.settings.warnings import is_service_user, needs_warnings, read_settings
+from gossipd.daemon.settings.warnings import SERVICE_SETTINGS, is_service_user, needs_warnings, read_settings
 from gossipd.daemon.system.sandbox import PRIVILEGED_PORTS, lowest_port, port_warnings, sandbox_warnings
 from gossipd.errors import ConfigError
 
-SERVICE_SETTINGS = "/etc/gossipd"
-"""The settings directory of the packaged service, as in systemd/gossipd.service."""
 SYSTEMD_RUNTIME_DIRECTORY = "/run/systemd/system"
 """This directory exists only if the machine was booted with systemd."""
 CREDENTIAL_STORE = "/etc/credstore"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import subprocess
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -144,10 +145,29 @@ def test_a_file_with_a_key_that_everyone_can_read_is_reported_once(tmp_path, tex
     assert sum("every user can read the key" in warning for warning in warnings(tmp_path, text, mode)) == count
 
 
+@pytest.mark.parametrize("service_uid", [None, 50])
+def test_the_advice_closes_a_readable_key_of_a_daemon_that_is_not_the_service(tmp_path, monkeypatch, service_uid):
+    monkeypatch.setattr(check, "resolve_account", lambda name: service_uid)
+    path = write(tmp_path / "my key.toml", f'encryption.key = "{KEY}"', 0o644)
+    (warning,) = check.read_settings([path], ConfigSource({})).notices
+    subprocess.run(warning.partition("run: ")[2], shell=True, check=True)
+    assert os.stat(path).st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize(("uid", "group"), [(50, "no-such-user"), (51, "61")])
+def test_the_advice_for_a_key_in_a_foreign_file_keeps_it_readable_for_the_daemon(tmp_path, monkeypatch, uid, group):
+    monkeypatch.setattr(check, "resolve_account", lambda name: 50)
+    monkeypatch.setattr(check.os, "getuid", lambda: uid)
+    monkeypatch.setattr(check.os, "getgid", lambda: 61)
+    path = write(tmp_path / "a.toml", f'encryption.key = "{KEY}"', 0o644)
+    (warning,) = check.readable_key_warnings(check.load([path]))
+    assert warning.endswith(f"run: chgrp {group} {path} && chmod 640 {path}")
+
+
 def test_only_the_service_warns_of_a_file_that_others_can_change_and_only_if_it_has_handlers(tmp_path, monkeypatch):
     text = '[[handler]]\non = ["user"]\nrun = "true"\n'
     assert warnings(tmp_path, text, 0o666) == []
-    monkeypatch.setattr(check, "getpwnam", lambda name: SimpleNamespace(pw_uid=os.getuid()))
+    monkeypatch.setattr(check, "resolve_account", lambda name: os.getuid())
     assert warnings(tmp_path, "", 0o666) == []
     (warning,) = warnings(tmp_path, text, 0o666)
     assert warning.startswith("the handlers in this file will not run: ")
@@ -248,7 +268,7 @@ def test_root_gives_up_its_groups_before_its_user_and_others_stay_who_they_are(m
     )
     monkeypatch.setattr(command, "os", fake_os)
     monkeypatch.setattr(check, "os", fake_os)
-    monkeypatch.setattr(check, "getpwnam", lambda name: SimpleNamespace(pw_uid=50, pw_gid=60))
+    monkeypatch.setattr(check, "resolve_account", lambda name: 50)
     monkeypatch.setattr(command, "getpwnam", lambda name: SimpleNamespace(pw_uid=50, pw_gid=60))
     command.become_service_user()
     assert made == switches and not check.is_service_user()
