@@ -61,3 +61,12 @@ def test_a_restored_machine_has_its_settings_its_tags_and_the_current_key_and_re
             assert runs_up_to_a_new_event(web1, new) == ["new"]
             (member,) = json.loads(web1.run("gossipctl members --name web3 --json"))["members"]
             assert member["tags"] == {"rack": "7"}
+
+
+def test_the_steps_for_a_total_loss_give_an_encrypted_cluster(installed):
+    with Booted(["web1", "web2", "web3"], layers=installed) as network:
+        for machine in network.machines.values():
+            machine.write("/etc/gossipd/own.toml", 'join.seeds = ["10.47.0.1", "10.47.0.2"]\n')
+            machine.run("tar -czf /root/gossipd.tgz -C / etc/gossipd && rm /etc/gossipd/own.toml")
+        follow("machines.md", network.machines, False, "Restore a whole cluster")
+        wait_until_whole(network)

@@ -422,12 +422,10 @@ async def test_only_the_first_machine_of_a_cluster_generates_a_key():
         seeded.backend.seeds.replace(JoinSection(seeds=("127.0.0.9",)))
         forgetful.engine.node.keeps_keys = False
         await trio.sleep(2)
-        for machine in one, seeded, forgetful:
+        for machine in one, forgetful:
             made = await machine.invite()
             assert (made["NewKey"], made["Encrypted"], machine.keys) == (False, False, [])
-        seeded.backend.seeds.replace(JoinSection(seeds=("127.0.0.3",)))
-        await trio.sleep(1)
-        assert (await seeded.invite())["NewKey"]
+        assert (await seeded.invite())["NewKey"], "its seed is gone, as after the loss of all machines"
         five = start(5)
         await trio.sleep(1)
         accepted = await five.accept((await one.invite())["Line"])
@@ -701,12 +699,22 @@ def test_the_time_in_suspension_is_what_the_monotonic_clock_has_missed(monkeypat
 
 
 @in_virtual_time
-async def test_a_node_that_may_discover_its_cluster_creates_no_key():
+async def test_a_node_that_discovers_no_cluster_creates_a_key():
     async with machines() as start:
         one = start(1, Config(discovery=DiscoverySection(cluster="shop")), label="shop")
         await trio.sleep(0.1)
         made = await one.invite()
-        assert (made["NewKey"], made["Encrypted"], made["Label"]) == (False, False, True)
+        assert (made["NewKey"], made["Encrypted"], made["Label"]) == (True, True, True)
+
+
+@in_virtual_time
+async def test_a_node_that_has_just_started_waits_for_its_cluster_and_creates_no_key():
+    async with machines() as start:
+        one, two = start(1), start(2)
+        await trio.sleep(1)
+        two.backend.seeds.replace(JoinSection(seeds=("127.0.0.1",)))
+        assert not two.engine.node.knows_others
+        assert ((await two.invite())["NewKey"], one.keys, two.keys) == (False, [], [])
 
 
 @in_virtual_time
