@@ -243,8 +243,8 @@ async def test_tags_and_keys_follow_the_settings_and_changes_by_clients_are_kept
         await until(lambda: daemon.running.engine.node.keyring)
         assert (await client.members())[0].tags == {"a": "2", "b": "client", "d": "client"}
         await daemon.reload(f'node.tags = {{ a = "2", b = "1" }}\nencryption.key = "{new}"')
-        await until(lambda: len(daemon.running.engine.node.keyring) == 2)
-        assert (await client.list_keys()).primaries == {new: 1}
+        assert (await client.list_keys()).keys == {new: 1}
+        await client.install_key(old)
         await client.use_key(old)
         assert (await daemon.reload(f'node.tags = {{ a = "2", b = "1" }}\nencryption.key = "{new}"')).applied == []
         assert (await client.list_keys()).primaries == {old: 1}
@@ -264,7 +264,7 @@ PERMISSIVE = "encryption.verify_incoming = false\nencryption.verify_outgoing = f
 @pytest.mark.parametrize(
     ("has_peer", "texts", "advice"),
     [
-        (True, [OLD_KEY, NEW_KEY], "gossipctl keys use"),
+        (True, [OLD_KEY, NEW_KEY], "give it to all of them"),
         (True, ["", NEW_KEY], "set verify_incoming and verify_outgoing to false"),
         (True, ["", NEW_KEY + PERMISSIVE], None),
         (True, [OLD_KEY, NEW_KEY, OLD_KEY], None),
