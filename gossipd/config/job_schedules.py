@@ -12,7 +12,7 @@ from datetime import datetime
 from difflib import get_close_matches
 from pathlib import Path
 
-from gossipd.base.schedules import FIELDS, find_zone, next_due
+from gossipd.base.schedules import FIELDS, find_zone
 
 LOCAL_ZONE_FILE = "/etc/localtime"
 LOCAL_ZONE_NAME_FILE = "/etc/timezone"
@@ -31,16 +31,13 @@ _NAMES_OF_UTC = re.compile(r"(Etc/)?(UTC0?|UCT|Universal|Zulu|GMT[+-]?0?|Greenwi
 _MONTH_S = 30 * 86_400
 
 
-def read_schedule(text: str, zone: str) -> str:
-    """Return the schedule for `next_due`. `zone` is a result of `read_zone`. Raises ValueError with the cause."""
+def read_fields(text: str) -> str:
+    """Return the five fields of a schedule as `next_due` takes them. Raises ValueError with the cause."""
     words = re.sub(r"\s*,\s*", ",", text).lower().split()
     if mistake := _mistake(words):
         raise ValueError(mistake)
     fields = NICKNAMES.get(words[0], " ".join(words))
-    fields = re.sub(r"\b(mon|tue|wed|thu|fri|sat)-sun\b", r"\1-7", fields)  # To cronsim, sun is only 0.
-    schedule = f"{fields} {zone}"
-    next_due(schedule, time.time())
-    return schedule
+    return re.sub(r"\b(mon|tue|wed|thu|fri|sat)-sun\b", r"\1-7", fields)  # To cronsim, sun is only 0.
 
 
 def _mistake(words: list[str]) -> str:

@@ -25,6 +25,9 @@ class Frontend:
     rpc_needs_key = True
     """If True, RPC clients on other hosts are accepted only if the settings have an RPC key."""
 
+    needs_all_sockets = False
+    """If True, the start fails if the TCP address for RPC cannot be bound."""
+
     accepts_own_address = False
     """If True, a join by gossipctl that reaches only this node counts as a success."""
 

@@ -16,8 +16,6 @@ from enum import IntEnum
 from grp import getgrnam
 from pwd import getpwnam
 
-from gossipd.errors import GossipdError
-
 
 class Permission(IntEnum):
     """A level of access to RPC commands. Each level includes the lower ones."""
@@ -39,19 +37,6 @@ _GROUPS_BYTES = 1024  # The largest buffer that Python's getsockopt allows. It h
 _NUMERIC_ID = re.compile(r"[0-9]{1,10}")
 ROOT_UID = 0
 DEFAULT_ADMIN_GROUP = "@gossipctl"  # It need not exist: the packages create it, but a source checkout does not.
-
-
-class UnknownAccountError(GossipdError):
-    """A list under [rpc] names a user or group that does not exist.
-
-    `key` is the name of that list, such as "read". `reason` is the message without the name of the setting.
-    """
-
-    def __init__(self, key: str, account: str) -> None:
-        kind = "group" if account.startswith("@") else "user"
-        self.key = key
-        self.reason = f"there is no {kind} {account.removeprefix('@')}"
-        super().__init__(f"rpc.{key}: {self.reason}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +74,7 @@ class Permissions:
     groups: Mapping[int, Permission] = field(default_factory=dict)
     # The first group that is listed for each permission. Error messages suggest joining it.
     group_names: Mapping[Permission, str] = field(default_factory=dict, compare=False)
+    missing: tuple[tuple[str, str, str], ...] = ()  # For each unknown account: its key under [rpc], name and error.
 
     def granted_to(self, peer: PeerCredentials) -> Permission:
         """Return the highest permission that `peer` has through its user or any of its groups."""
@@ -110,24 +96,26 @@ class Permissions:
 def read_permissions(own_uid: int, read: Sequence[str], event: Sequence[str], admin: Sequence[str]) -> Permissions:
     """Resolve the `read`, `event` and `admin` lists of the [rpc] settings, which hold users and @groups.
 
-    Raises UnknownAccountError if a name does not exist, except for the default group.
+    A name that does not exist grants nothing, and is `missing` unless it is the default group.
     """
     users: dict[int, Permission] = {}
     groups: dict[int, Permission] = {}
     group_names: dict[Permission, str] = {}
+    missing = []
     # The order is ascending, so an account that is listed twice ends up with the higher permission.
     for permission, names in ((Permission.READ, read), (Permission.EVENT, event), (Permission.ADMIN, admin)):
         for name in names:
             number = resolve_account(name)
             if number is None:
                 if name != DEFAULT_ADMIN_GROUP:
-                    raise UnknownAccountError(permission.setting, name)
+                    account = f"group {name[1:]}" if name.startswith("@") else f"user {name}"
+                    missing.append((permission.setting, name, f"there is no {account}"))
             elif name.startswith("@"):
                 groups[number] = permission
                 group_names.setdefault(permission, name.removeprefix("@"))
             else:
                 users[number] = permission
-    return Permissions(own_uid, users, groups, group_names)
+    return Permissions(own_uid, users, groups, group_names, tuple(missing))
 
 
 def resolve_account(name: str) -> int | None:

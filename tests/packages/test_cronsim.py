@@ -15,6 +15,22 @@ def install_cronsim(machine: Machine) -> None:
         machine.run(f"export PIP_NO_INDEX=1 PIP_FIND_LINKS=/root/wheels; {advice.splitlines()[0]}")
 
 
+def test_a_daemon_starts_without_its_user_and_cronsim_and_recovers_after_the_advice(boot, system):
+    (machine,) = boot("a", layers=[system])
+    machine.run(f"{INSTALL} && useradd bob")
+    machine.write("/etc/gossipd/own.toml", f'rpc.read = ["bob"]\ndns.bind = "10.99.0.1"\n{JOB}')
+    machine.run("userdel bob && systemctl start gossipd")
+    machine.wait("gossipctl status | grep 'there is no user bob'", WAIT_S)
+    machine.wait("gossipctl status | grep 'cannot listen at dns.bind'", WAIT_S)
+    if system == OLDEST:
+        advice = machine.wait("gossipctl status | grep -o 'apt install .*cronsim)'", WAIT_S)
+        machine.run(f"export PIP_NO_INDEX=1 PIP_FIND_LINKS=/root/wheels; {advice}")
+    machine.run("useradd bob && ip addr add 10.99.0.1/32 dev lo")
+    machine.wait("gossipctl status", WAIT_S)
+    machine.run("runuser -u bob gossipctl members")
+    machine.run("systemctl restart gossipd && gossipctl status --wait 30s")
+
+
 def test_a_running_daemon_accepts_a_job_after_the_advice_and_follows_the_machines_zone(boot, system):
     (machine,) = boot("a", layers=[system])
     machine.run(f"{INSTALL} && systemctl start gossipd")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import socket
 
 import pytest
 
@@ -49,16 +48,6 @@ def test_a_web_page_is_refused_even_with_the_token_and_the_origin_of_the_api(lab
                     "web pages may not use this API"
                 ] * 3
                 assert get(API_PORT, path, Host=host)[0] == 200
-
-
-def test_a_port_in_use_ends_the_start(lab):
-    host = free_host()
-    daemon = lab.gossipd("lb", settings={"api": {"bind": host}})
-    with socket.create_server((host, API_PORT)):
-        daemon.launch()
-        assert daemon.wait_for_exit() == 1
-    assert f"api.bind: cannot bind {host}:{API_PORT}" in daemon.log_text()
-    assert "Address already in use. Choose another port" in daemon.log_text()
 
 
 def test_the_api_listens_on_the_ipv6_loopback_address_without_a_token(lab):

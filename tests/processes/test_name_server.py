@@ -11,6 +11,7 @@ import pytest
 
 from gossipd.config.daemon_settings import DNS_PORT
 from gossipd.daemon.net.sockets import CLIENT_BUFFER_BYTES, is_address_missing
+from tests.processes.test_machine_changes import wait_for_trouble, wait_until_well
 from tests.support.name_server import WEB, ask, summary
 from tests.support.netns import Network
 from tests.support.processes import ROOT, WAIT_S, Gossipd, Lab, free_host, wait_until
@@ -81,14 +82,14 @@ def test_dnsmasq_forwards_both_zones(lab):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [socket.SOCK_DGRAM, socket.SOCK_STREAM])
-def test_a_port_in_use_ends_the_start(lab, kind):
-    server = add_server(lab)
+def test_a_port_in_use_is_a_trouble_until_it_is_free(lab, kind):
+    server = add_server(lab, tags=TAGS)
     with socket.socket(socket.AF_INET, kind) as other:
         other.bind((server.host, DNS_PORT))
-        server.launch()
-        assert server.wait_for_exit() == 1
-    assert f"dns.bind: cannot bind {server.host}:{DNS_PORT}" in server.log_text()
-    assert "Address already in use. Choose another port" in server.log_text()
+        server.start()
+        wait_for_trouble(server, "Address already in use; choose another port")
+    wait_until_well(server)
+    assert summary(ask(server.host)) == ("NOERROR", server.host)
 
 
 @pytest.mark.slow
@@ -102,18 +103,16 @@ def test_no_spelling_of_a_wildcard_is_bound(lab, bind):
 
 
 @pytest.mark.slow
-def test_a_missing_address_ends_the_start_with_a_status_that_systemd_retries(lab):
+def test_a_missing_address_is_a_trouble_until_the_machine_has_it(lab):
     machine = lab.keep(Network(["lb"]))["lb"]
     server = add_server(lab, host=machine.host, bind="fd47::53", place=machine.inside, tags=TAGS)
-    server.launch()
-    assert server.wait_for_exit() == 1
-    assert "dns.bind: cannot bind [fd47::53]:8600 (UDP)" in server.log_text()
-    assert "does not have that address" in server.log_text()
+    server.start()
+    wait_for_trouble(server, "cannot bind [fd47::53]:8600 (UDP)")
     with machine.inside():
         assert is_address_missing("fd47::53")
 
     machine.add_address("fd47::53")
-    server.start()
+    wait_until_well(server)
     with machine.inside():
         assert not is_address_missing("fd47::53")
         for tcp in (False, True):

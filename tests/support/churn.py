@@ -322,6 +322,7 @@ class VirtualSite:
         gossip, dns, api = (self._port((config.network.bind, port)) for port in (GOSSIP_PORT, DNS_PORT, API_PORT))
         methods = "move", "set_permissions", "require_secrets", "poll_faults", "close"
         unused = dict.fromkeys(methods, lambda *_, **__: None)
+        unused["unbound"] = {}
         access = ApiAccess(config.api.token, Permissions(0))
         return SimpleNamespace(
             udp=gossip, tcp=gossip, dns=(dns, dns), api=api, api_access=access, rpc=[], rpc_address="", **unused

@@ -1,17 +1,17 @@
-"""Checks what the settings' schema cannot check: the encoded size of the tags, the keyring, and users and groups."""
+"""Checks what the settings' schema cannot: the encoded size of the tags, the keyring, and what the machine lacks."""
 
 from __future__ import annotations
 
 import os
 from bisect import bisect_left
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from gossipd.config.keyring import read_keyring
 from gossipd.config.schema import Config
 from gossipd.core.serf.tags import has_room, require_room
 from gossipd.core.wire.codec import META_MAX
-from gossipd.daemon.rpc_permissions import Permissions, UnknownAccountError, read_permissions
+from gossipd.daemon.rpc_permissions import Permissions, read_permissions
 from gossipd.errors import CommandError, ConfigError
 from gossipd.model.health.troubles import first_few
 from gossipd.model.services.tags import announced_instances
@@ -39,16 +39,21 @@ def without_room(config: Config, tags: Mapping[str, str]) -> str:
     return _jobs_without_room(config, tags)
 
 
+def _count_fitting(total: int, with_first: Callable[[int], Config], tags: Mapping[str, str]) -> int:
+    """Return the largest count up to `total` for which the managed tags of `with_first` fit beside `tags`, or -1."""
+
+    def lacks_room(count: int) -> bool:
+        config = with_first(count)
+        return not has_room(tags, config.managed_tags(), config.serf_config().protocol)
+
+    return bisect_left(range(min(total, META_MAX) + 1), True, key=lacks_room) - 1
+
+
 def _jobs_without_room(config: Config, tags: Mapping[str, str]) -> str:
     """Return a clause that names the last jobs, which do not fit beside `tags` and the other handlers, or ""."""
     jobs = [handler for handler in config.handlers if handler.unique]
     others = [handler for handler in config.handlers if not handler.unique]
-
-    def lacks_room(count: int) -> bool:
-        first = replace(config, handlers=(*others, *jobs[:count]))
-        return not has_room(tags, first.managed_tags(), config.serf_config().protocol)
-
-    fitting = bisect_left(range(min(len(jobs), META_MAX) + 1), True, key=lacks_room) - 1
+    fitting = _count_fitting(len(jobs), lambda count: replace(config, handlers=(*others, *jobs[:count])), tags)
     if not 0 <= fitting < len(jobs):
         return ""
     rest = first_few([job.once for job in jobs[fitting:]], NAMED_MAX)
@@ -60,13 +65,8 @@ def _jobs_without_room(config: Config, tags: Mapping[str, str]) -> str:
 
 def _services_without_room(config: Config, tags: Mapping[str, str]) -> str:
     """Return a clause that names the last instances, which do not fit beside `tags`, or "" if they are not at fault."""
-
-    def lacks_room(count: int) -> bool:
-        first = replace(config, services=config.services[:count])
-        return not has_room(tags, first.managed_tags(), config.serf_config().protocol)
-
     total = len(config.services)
-    fitting = bisect_left(range(min(total, META_MAX) + 1), True, key=lacks_room) - 1
+    fitting = _count_fitting(total, lambda count: replace(config, services=config.services[:count]), tags)
     if not 0 <= fitting < total:
         return ""
     ids = {one.key: one.id for one in announced_instances(config.managed_tags())}
@@ -74,9 +74,17 @@ def _services_without_room(config: Config, tags: Mapping[str, str]) -> str:
     return f"this node's tags have room for {fitting} of {total} services, and none for {rest}"
 
 
-def resolve_permissions(config: Config) -> Permissions:
-    """Resolve the users and groups in the [rpc] section. Raises ConfigError if one of them does not exist."""
-    try:
-        return read_permissions(os.getuid(), config.rpc.read, config.rpc.event, config.rpc.admin)
-    except UnknownAccountError as error:
-        raise ConfigError(f"{config.where('rpc', error.key)}: {error.reason}") from None
+def resolve_permissions(config: Config, running: Config | None = None) -> Permissions:
+    """Resolve the accounts in [rpc]. Raises ConfigError if one, or the schedule of a job, is unusable on this machine.
+
+    The values that `running` has too are no errors, so that a deleted user does not prevent an unrelated edit.
+    """
+    running = running or Config()
+    permissions = read_permissions(os.getuid(), config.rpc.read, config.rpc.event, config.rpc.admin)
+    errors = [error for value, error in config.schedule_errors.items() if value not in running.schedule_errors]
+    for key, name, reason in permissions.missing:
+        if name not in running.value("rpc", key):
+            errors.append(f"{config.where('rpc', key)}: {reason}")
+    if text := "\n".join(filter(None, errors)):
+        raise ConfigError(text)
+    return permissions

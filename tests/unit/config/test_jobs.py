@@ -15,7 +15,7 @@ import pytest
 
 from gossipd.config import job_schedules
 from gossipd.config.loader import handlers_in, load
-from gossipd.daemon.settings.validation import validate
+from gossipd.daemon.settings.validation import resolve_permissions, validate
 from gossipd.daemon.settings.warnings import settings_warnings
 from gossipd.errors import ConfigError
 from tests.support.paths import ROOT
@@ -42,7 +42,8 @@ def read(tmp_path):
 def error(read, tmp_path):
     def error(*texts):
         with pytest.raises(ConfigError) as caught:
-            validate(read(*texts))
+            validate(config := read(*texts))
+            resolve_permissions(config)
         return str(caught.value).replace(f"{tmp_path}/", "")
 
     return error

@@ -7,6 +7,7 @@ import os
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from gossipd.config.daemon_settings import DnsSection, NetworkSection
 from gossipd.config.loader import load
@@ -15,6 +16,8 @@ from gossipd.config.source import ConfigSource
 from gossipd.daemon import listening
 from gossipd.daemon.net.sockets import BindError
 from gossipd.errors import GossipdError
+from gossipd.model.health.advice import advice_text
+from tests.support.virtual import call_without_thread, in_virtual_time
 
 TCP = "127.0.0.1:7373"
 
@@ -64,9 +67,7 @@ def host(monkeypatch):
     return Host(monkeypatch)
 
 
-@pytest.mark.parametrize(
-    ("taken", "rpc"), [("udp", {}), (TCP, {"tcp": TCP}), ("unix", {}), ("unix", {"tcp": TCP, "socket": "/a/rpc.sock"})]
-)
+@pytest.mark.parametrize(("taken", "rpc"), [("udp", {}), ("unix", {}), ("unix", {"tcp": TCP, "socket": "/a/rpc.sock"})])
 def test_a_failure_to_bind_leaves_no_socket_open(host, taken, rpc):
     host.taken = [taken]
     with pytest.raises(GossipdError, match=f"{taken} is taken"):
@@ -115,21 +116,28 @@ def test_the_sockets_of_the_name_server_are_closed_with_the_others_and_need_one_
 @pytest.mark.parametrize(
     ("number", "ending"),
     [
-        (errno.EADDRINUSE, "failed. Choose another port"),
-        (errno.EADDRNOTAVAIL, "failed. This machine does not have that address"),
-        (errno.EACCES, "failed. gossipd has no privilege"),
-        (errno.EINVAL, "failed$"),
+        (errno.EADDRINUSE, "failed; choose another port"),
+        (errno.EADDRNOTAVAIL, "failed; restore that address"),
+        (errno.EACCES, "failed; choose a port above 1023"),
     ],
 )
-def test_the_advice_for_a_name_server_that_cannot_bind_fits_the_error(host, monkeypatch, number, ending):
+@in_virtual_time
+async def test_a_name_server_that_cannot_bind_is_a_fault_with_fitting_advice_until_it_can(
+    host, monkeypatch, number, ending
+):
     def bind_gossip(address, store):
-        if address == ("127.0.0.1", 8600):
+        if address == ("127.0.0.1", 8600) and trio.current_time() < 5:
             raise BindError("failed", number)
         return host.bind("udp"), host.bind("tcp")
 
     monkeypatch.setattr(listening, "bind_gossip", bind_gossip)
-    with pytest.raises(GossipdError, match=f"^dns.bind: {ending}"):
-        listen_with_dns(host, "127.0.0.1")
+    monkeypatch.setattr(listening, "in_thread", call_without_thread)
+    sockets, reports = listen_with_dns(host, "127.0.0.1"), []
+    assert sockets.dns is None
+    faults = SimpleNamespace(report=lambda key, fault: reports.append(fault), clear=reports.append)
+    await sockets.bind_later("dns.bind", faults)
+    assert advice_text(reports[0].advice).startswith(ending)
+    assert sockets.dns and not sockets.unbound and reports[-1] == (sockets, "dns.bind")
 
 
 @pytest.mark.parametrize("secret", ["api.token", "rpc.auth_key"])

@@ -17,7 +17,7 @@ from gossipd.config.schema import Config
 from gossipd.core.effects import Reply
 from gossipd.daemon.rpc import identity
 from gossipd.daemon.rpc_permissions import PeerCredentials, Permission, Permissions, peer_credentials, read_permissions
-from gossipd.errors import GossipdError, how_to_get_access
+from gossipd.errors import how_to_get_access
 from tests.support.require import need_root
 from tests.support.virtual import in_real_time
 from tests.unit.daemon.rpc.test_server import a_daemon
@@ -63,18 +63,6 @@ def test_names_are_looked_up():
     assert read_permissions(OWN, ["daemon", "@daemon"], [], []) == Permissions(
         OWN, {1: Permission.READ}, {1: Permission.READ}
     )
-
-
-@pytest.mark.parametrize(
-    ("name", "message"),
-    [
-        ("nobody-like-that", "rpc.event: there is no user nobody-like-that"),
-        ("@no-such-group", "rpc.event: there is no group no-such-group"),
-    ],
-)
-def test_an_unknown_name_is_rejected(name, message):
-    with pytest.raises(GossipdError, match=message):
-        read_permissions(OWN, [], [name], [])
 
 
 def test_without_settings_a_group_of_gossipctl_may_do_anything_if_there_is_one(monkeypatch):
@@ -195,3 +183,12 @@ def test_the_higher_permission_wins_between_a_user_and_its_groups_in_any_order()
     permissions = read_permissions(OWN, ["1001", "@50", "@60"], ["@50"], ["1002"])
     assert permissions.granted_to(a_peer(ANN, STAFF, OPS)) is Permission.EVENT
     assert permissions.granted_to(a_peer(BEA, STAFF, OPS)) is Permission.ADMIN
+
+
+def test_an_unknown_name_grants_nothing_and_leaves_the_others_in_effect():
+    permissions = read_permissions(OWN, ["nobody-like-that", "1001"], ["@no-such-group"], [])
+    assert (permissions.users, permissions.groups) == ({1001: Permission.READ}, {})
+    assert permissions.missing == (
+        ("read", "nobody-like-that", "there is no user nobody-like-that"),
+        ("event", "@no-such-group", "there is no group no-such-group"),
+    )

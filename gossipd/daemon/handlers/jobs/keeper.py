@@ -17,6 +17,7 @@ from math import ceil, inf
 
 import trio
 
+from gossipd.base.schedules import NoCronsimError, next_due
 from gossipd.config.handlers import Handler
 from gossipd.core.jobs.members import OBSERVE_S, has_job
 from gossipd.core.jobs.record import DIGEST_LENGTH_MAX
@@ -43,6 +44,19 @@ _TOO_MANY = Fault(
     f"a job is not followed, because the cluster has {JOBS_MAX} jobs already",
     advise("remove the handlers of others; to list them, run:", command("gossipctl jobs")),
 )
+
+
+def schedule_fault(handler: Handler, wall_time: float) -> Fault | None:
+    """Return a fault if the handler has a schedule, and this machine lacks cronsim or the time zone."""
+    try:
+        if handler.schedule:
+            next_due(handler.schedule, wall_time)
+        return None
+    except NoCronsimError as error:
+        advice = advise(error.args[0], command(error.args[1]))
+    except ValueError as error:
+        advice = advise(str(error), "correct the job or install tzdata, and run:", command("systemctl reload gossipd"))
+    return Fault(TroubleCause.SETTINGS, f"cannot follow the schedule of the job {handler.once}", advice)
 
 
 class JobKeeper:
@@ -169,6 +183,8 @@ class JobKeeper:
             news = news._replace(setup=Setup(self._next_order(setup.order), self._node.name, 1, limit_s))
 
         text, shared = handler.schedule, state.schedule
+        if text != self._schedules.get(name) and schedule_fault(handler, self._wall_time()):
+            text = self._schedules.get(name, "")  # An unverified schedule could stop the job on all members.
         is_edited = self._schedules.get(name, text) != text
         away_s = AUTHOR_AWAY_S if text else inf  # The job must not stop unnoticed while its only schedule is away.
         if text != shared.text and (is_edited or not shared.text or self._may_replace(name, shared.member, away_s)):

@@ -19,7 +19,7 @@ from gossipd.core.jobs.requests import Answer, Request, request_key
 from gossipd.core.jobs.table import JobState
 from gossipd.core.serf.ledger_exchange import SharedLedger
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.jobs.keeper import JobKeeper
+from gossipd.daemon.handlers.jobs.keeper import JobKeeper, schedule_fault
 from gossipd.daemon.handlers.jobs.requests import is_spared
 from gossipd.daemon.handlers.jobs.runs import Job
 from gossipd.daemon.health.faults import Fault
@@ -85,6 +85,10 @@ class Scheduler:
         state = self._keeper.state(self._name)
         has_jumped = abs(wall_time - now - self._offset_s) > JUMP_S
         self._offset_s = wall_time - now
+        if fault := schedule_fault(self.job.handler, wall_time):
+            self._engine.faults.report(self, fault)
+            self._resign(state)
+            return TICK_S
         if not (self.job.handler.schedule and state.schedule.text and state.setup.is_active):
             self._engine.faults.clear(self)
             self._resign(state)

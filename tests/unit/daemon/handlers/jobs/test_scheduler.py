@@ -12,6 +12,7 @@ import trio
 from gossipd.core.jobs.plan import PLANNER_AWAY_S, RUNNER_AWAY_S, TURN_S, TURNS_MAX, Planner
 from gossipd.core.jobs.states import EXCUSE_MAX_S
 from gossipd.core.jobs.table import JobState
+from gossipd.daemon.handlers.jobs import keeper
 from gossipd.daemon.handlers.jobs.keeper import AUTHOR_AWAY_S
 from gossipd.daemon.handlers.jobs.scheduler import COMPARED_TIMES, DIFFERENCE_S, JOINING_S, JUMP_S, PAUSE_S, TICK_S
 from gossipd.daemon.handlers.launch.process import ProcessResult
@@ -387,12 +388,28 @@ async def test_schedules_with_the_same_next_due_times_count_as_one(tmp_path, oth
 @in_virtual_time
 async def test_a_member_that_cannot_follow_the_schedule_starts_nothing_and_is_a_fault(tmp_path):
     async with job_cluster(tmp_path, DAILY, size=2) as cluster:
-        cluster.stop_schedulers(2)  # This stands for a member that has the time zone.
-        cluster.reload(2, MAIL, scheduled("1 8 * * * Nowhere/Town"))
-        await trio.sleep_until(90)
+        cluster.stop_schedulers(2)  # This and the patch stand for a member that has the time zone.
+        with patch.object(keeper, "schedule_fault", lambda handler, wall_time: None):
+            cluster.reload(2, MAIL, scheduled("1 8 * * * Nowhere/Town"))
+            await trio.sleep_until(90)
         skip_to(30 + DIFFERENCE_S)
         await trio.sleep(2 * TICK_S)
         assert not starts(cluster) and "Nowhere/Town" in faults(cluster, 1)[0]
+
+
+@pytest.mark.parametrize("lacking", [1, 2])
+@in_virtual_time
+async def test_a_member_that_lacks_its_zone_leaves_the_schedule_and_the_runs_to_the_others(tmp_path, lacking):
+    async with job_cluster(tmp_path, EVERY_OTHER_MINUTE, size=2) as cluster:
+        await trio.sleep_until(130)
+        cluster.reload(lacking, MAIL, scheduled("*/2 * * * * Nowhere/Town"))
+        await trio.sleep_until(470)
+        assert due_times(cluster) == [120, 240, 360] and runners(cluster)[1:] == [f"n{3 - lacking}"] * 2
+        assert state_on(cluster, lacking).schedule.text == EVERY_OTHER_MINUTE.schedule
+        assert faults(cluster, lacking) == ["cannot follow the schedule of the job backup"]
+        cluster.reload(lacking, MAIL, EVERY_OTHER_MINUTE)
+        await trio.sleep(1)
+        assert faults(cluster, 1) == faults(cluster, 2) == []
 
 
 @pytest.mark.parametrize("is_edited", [False, True])
