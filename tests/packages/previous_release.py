@@ -2,7 +2,8 @@
 
 DIR has the Debian packages of that release, and dist/ the current ones. Four booted machines change their version one
 at a time, as docs/install.md says. Meanwhile, two balancers get requests, events flow, an alert is open, and a job and
-a signed command are running. Nothing of that may be lost or repeated, and the stored data must stay the same.
+a signed command are running. Nothing of that may be lost or repeated, and the stored data must stay the same. The alert
+handler is edited before each change, without a reload.
 """
 
 from __future__ import annotations
@@ -144,6 +145,7 @@ class Cluster:
         for machine, other in zip(self.machines, [*self.machines[1:], self.machines[0]], strict=True):
             before = self.stored(machine)
             earlier = version_of(machine)
+            edit_alert_handler(machine)
             with self.events(other), self.running_job(), self.running_command(other, machine):
                 machine.run(f"set -e; cd /root; {command}", within_s=2 * WITHIN_S)
                 machine.wait(
@@ -158,6 +160,10 @@ class Cluster:
             print(f"{machine.name}: {earlier} to {version_of(machine)}, beside {version_of(other)}", flush=True)
         runs = self.lines("runs")
         assert len(runs) == len(set(runs)), runs
+
+
+def edit_alert_handler(machine: Machine) -> None:
+    machine.run("sed -i 's|>>/root/alerts|& # edited|' /etc/gossipd/work.toml")
 
 
 def version_of(machine: Machine) -> str:
@@ -184,6 +190,11 @@ def main(previous: Path) -> int:
                 cluster.switch(command)
             wait_until_whole(network)
             cluster.site.lb.run("gossipctl status --wait 1m")
+            if title == "the upgrade":
+                for machine in cluster.machines:
+                    edit_alert_handler(machine)
+                with cluster.open_alert():
+                    print("the loaded handlers send alerts after an edit", flush=True)
             print(f"failed requests in {title}: {' and '.join(map(describe_load, loads.values()))}", flush=True)
             has_failures |= any(load.failures for load in loads.values())
     return int(has_failures)

@@ -17,7 +17,8 @@ from tests.support.processes import GOSSIPCTL, ROOT, Agent, Gossipd, Lab, alive,
 pytestmark = pytest.mark.slow
 
 RESTART = "systemctl restart gossipd"
-CHANGES = ("gossipctl reload", RESTART)
+RELOAD = "systemctl reload gossipd"
+CHANGES = (RELOAD, RESTART)
 KEY = re.compile(r"[\w+/]{43}=")
 FINGERPRINT = re.compile(r"\b[0-9a-f]{16}\b")
 WITHIN_S = 60.0
@@ -41,6 +42,7 @@ class Machine:
             self.node.wait_for_exit(WITHIN_S)
             self.start()
             return ""
+        command = command.replace(RELOAD, "gossipctl reload >/dev/null")
         for there, here in self.places.items():
             command = command.replace(there, here)
         command = command.replace(" -g _gossipd ", " ")  # that group need not exist here
