@@ -322,3 +322,18 @@ def test_prometheus_discovers_tags_and_metadata_and_follows_a_change(site):
     site.configure(site.web1, WEB | {"tags": ["canary"], "meta": {"version": "2.2"}})
     site.configure(site.web2)
     wait_for({first: ("web1", "2.2", True)})
+
+
+@pytest.mark.parametrize("is_exposed", [False, True], ids=["by label", "by default"])
+def test_traefik_keeps_its_route_to_the_other_machines_if_one_disables_it(site, is_exposed):
+    rule = [label for label in WEB["labels"] if label != "traefik.enable=true"]
+    site.configure(site.web2, WEB | {"labels": rule} if is_exposed else WEB)
+    site.start_traefik(replaced(TRAEFIK, "exposedByDefault: false", f"exposedByDefault: {json.dumps(is_exposed)}"))
+    with site.losing_no_request():
+        site.configure(site.web1, WEB | {"labels": ["traefik.enable=false", *rule]})
+        site.wait_for_route(WWW, {"web2"})
+        site.configure(site.web2, WEB | {"labels": ["traefik.enable=true", *rule]})
+        site.configure(site.web1, WEB)
+        site.wait_for_route(WWW, {"web1", "web2"})
+        site.configure(site.web2, WEB | {"labels": ["traefik.enable=0", *rule]})
+        site.wait_for_route(WWW, {"web1"})

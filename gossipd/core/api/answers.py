@@ -6,9 +6,10 @@ divide the work evenly.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from itertools import chain
+from itertools import chain, filterfalse
 
 from gossipd import __version__
 from gossipd.core.addresses import format_address
@@ -37,6 +38,7 @@ CHUNKS_CACHED_MAX = 24
 """The clients that one change wakes share those pieces."""
 
 _COMMA = (b",",)
+_DISABLES_TRAEFIK = re.compile(r"(?i)traefik\.enable=(?!true$)")
 
 
 class Body:
@@ -176,7 +178,10 @@ def _node_checks(directory: Directory, check: NodeCheck, state: str) -> Iterator
 
 
 def _services(directory: Directory, selection: Selection) -> Iterator[Parts]:
-    """Yield the object that has the tags and labels of all selected instances, by service."""
+    """Yield the object that has the tags and labels of all selected instances, by service.
+
+    Traefik skips a whole service that is disabled here, so such a label appears only if all instances have one.
+    """
     yield (b"{",)
     separator: Parts = ()
     for service in sorted(directory.by_service.keys() - directory.omitted):
@@ -188,7 +193,10 @@ def _services(directory: Directory, selection: Selection) -> Iterator[Parts]:
             yield ()
         if tags:
             yield (*separator, *encode(service), b":")
-            yield from _array(_unique(chain(*tags, *(one.texts for one in labels))))
+            texts: Iterable[str] = chain(*tags, *(one.texts for one in labels))
+            if not all(any(map(_DISABLES_TRAEFIK.match, one.texts)) for one in labels):
+                texts = filterfalse(_DISABLES_TRAEFIK.match, texts)
+            yield from _array(_unique(texts))
             separator = _COMMA
     yield (b"}",)
 

@@ -219,6 +219,23 @@ async def test_filters_must_all_match():
             assert (await api.get(target)).body == body
 
 
+@pytest.mark.parametrize(
+    ("first", "second", "listed"),
+    [
+        (["traefik.enable=true"], ["traefik.enable=false", "a=false"], ["traefik.enable=true", "a=false"]),
+        (["traefik.Enable=0"], ["traefik.enable=True"], ["traefik.enable=True"]),
+        (["traefik.enable=false", "traefik.enabled=false"], [], ["traefik.enabled=false"]),
+        (["traefik.enable=false"], ["traefik.enable=false", "a"], ["traefik.enable=false", "a"]),
+    ],
+)
+@in_virtual_time
+async def test_the_list_of_services_disables_traefik_only_if_all_instances_do(first, second, listed):
+    blobs = [blob_of(*labels, version="1") for labels in (first, second)]
+    async with running(web(1, blob=blobs[0]), web(2, blob=blobs[1]), served=blobs) as api:
+        assert (await api.get("catalog/services")).body == {"web": listed}
+        assert [one["Service"]["Tags"] for one in (await api.get()).body] == [first, second]
+
+
 @in_virtual_time
 async def test_any_text_stays_text():
     texts = ['"\\ud800"', "\U00010000", '"]},\n', "\udcff"]
