@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+import signal
+from contextlib import closing
 
 import pytest
 
 from gossipd.config.daemon_settings import API_PORT
-from tests.support.api_client import get, read
+from tests.support.api_client import connect, get, read
 from tests.support.browser import Browser
 from tests.support.netns import Network
 from tests.support.processes import free_host
@@ -48,6 +50,21 @@ def test_a_web_page_is_refused_even_with_the_token_and_the_origin_of_the_api(lab
                     "web pages may not use this API"
                 ] * 3
                 assert get(API_PORT, path, Host=host)[0] == 200
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_client_that_works_like_fabio_keeps_its_routes_when_the_daemon_stops(lab, number):
+    """Fabio keeps its routes if its watch fails. After an answer, it rebuilds them from further requests."""
+    machine = lab.keep(Network(["lb"]))["lb"]
+    daemon = lab.gossipd("lb", machine.host, machine.inside, settings={"api": {"datacenter": "dc1"}})
+    daemon.start()
+    with machine.inside(), closing(connect()) as watch:
+        watch.request("GET", f"/v1/health/state/any?consistent=&index={read('health/state/any').index}")
+        read("agent/self")  # The daemon accepts connections in order, so it now has the watch.
+        daemon.signal(number)
+        with pytest.raises(ConnectionError):
+            watch.getresponse()
+    assert daemon.wait_for_exit() == 0
 
 
 def test_the_api_listens_on_the_ipv6_loopback_address_without_a_token(lab):

@@ -60,6 +60,11 @@ def is_shutting_down() -> bool:
     return stop_kind() in (StopKind.REBOOT, StopKind.POWEROFF)
 
 
+def is_restarting() -> bool:
+    """Return True if systemd is stopping the daemon to start it again, and keeps its sockets open meanwhile."""
+    return bool(re.search(rb"(?m)^ *\d+ +gossipd\.service +restart ", _read_jobs()))
+
+
 def shutdown_began_at() -> float:
     """Return the `time.monotonic` at which the shutdown began, or the present if that is unknown."""
     now = time.monotonic()

@@ -96,10 +96,28 @@ async def test_no_task_runs_while_clients_wait():
         assert steps == [trio.lowlevel.current_task()]
 
 
+@pytest.mark.parametrize("jobs", ["", " 7 gossipd.service stop running\n12 my-gossipd.service restart waiting\n"])
 @in_virtual_time
-async def test_a_stop_answers_waiting_clients_and_their_index_does_not_block_afterwards():
+async def test_a_stop_breaks_off_blocking_queries_and_answers_the_others_to_the_end(jobs, tmp_path, monkeypatch):
+    monkeypatch.setenv("GOSSIPD_JOBS", str(tmp_path / "jobs"))
+    (tmp_path / "jobs").write_text(jobs)
+    async with running(web(1)) as api:
+        woken_by_leave, woken_by_close = await waiting(api), await waiting(api, "catalog/services")
+        api.engine.life.end_requested.set()
+        api.add(web(1, DOWN))
+        assert await woken_by_leave.receive_some() == b""
+        assert (await api.get()).names == ["web1"]
+        await api.server.close()
+        assert await woken_by_close.receive_some() == b""
+
+
+@in_virtual_time
+async def test_a_restart_answers_waiting_clients_and_their_index_does_not_block_afterwards(tmp_path, monkeypatch):
+    monkeypatch.setenv("GOSSIPD_JOBS", str(tmp_path / "jobs"))
+    (tmp_path / "jobs").write_text("12 nginx.service   stop    waiting\n 7 gossipd.service restart running\n")
     async with running(web(1)) as api:
         stream = await waiting(api)
+        api.engine.life.stop()
         await api.server.close()
         last = await read_response(stream)
         assert (last.names, last.headers["Connection"]) == (["web1"], "close")
