@@ -55,6 +55,7 @@ def count_failures(site: Site, newer: list[Path]) -> bool:
             [site.web1, site.web2] * (RESTARTS // 2)
         ),
         "a reboot": site.reboot,
+        "a reboot, without `unit`": site.reboot_without_unit,
         "`gossipctl drain`, then `kill -9`": site.drain,
         "an upgrade of gossipd on all machines at once": lambda: site.upgrade(newer),
         f"gossipd on the balancers restarts, then stops for {INTERRUPTION_S:.0f} s": lambda: site.interrupt_balancers(

@@ -79,8 +79,7 @@ def test_a_restart_or_stop_of_the_daemon_is_no_shutdown(network):
     web1 = network.machines["web1"]
     for command in ("restart gossipd", "stop gossipd", "start gossipd"):
         web1.run(f"systemctl {command}")
-        negation = "!" if command.startswith("stop") else ""
-        web1.wait(f"{negation} systemctl is-active gossipd-shutdown && test ! -e /run/gossipd.shutdown", 20)
+        web1.wait("systemctl is-active gossipd-shutdown && test ! -e /run/gossipd.shutdown", 20)
 
 
 def test_a_member_is_not_ready_while_a_slow_unit_keeps_its_daemon_running_during_a_reboot(network):

@@ -111,6 +111,14 @@ class Site:
         time.sleep(STOPPED_S)
         self.web1.boot()
 
+    def reboot_without_unit(self) -> None:
+        drain, reload = "gossipd-drain@nginx", "systemctl reload gossipd"
+        self.web1.run(f"sed -i.old /^unit/d /etc/gossipd/web.toml && {reload} && gossipctl undrain")
+        self.web1.run(f"systemctl disable --now {drain}")
+        self.wait_until_balanced()
+        self.reboot()
+        self.web1.run(f"systemctl enable --now {drain} && mv /etc/gossipd/web.toml{{.old,}} && {reload}")
+
     def drain(self) -> None:
         """Drain a server, and then kill its nginx, which gossipd-drain@ cannot announce."""
         self.web1.run("gossipctl drain && kill -9 $(cat /run/nginx.pid)")

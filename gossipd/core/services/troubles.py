@@ -13,7 +13,7 @@ from gossipd.core.swim.table import Member
 from gossipd.model.health.advice import Advice, advise, command, shell_word
 from gossipd.model.health.troubles import Reason, Trouble, TroubleCause, first_few
 from gossipd.model.services.catalog import Catalog, Instance, SimilarInstances
-from gossipd.model.services.tags import CONNECTION_FAILURES, ServiceState, describe_reason
+from gossipd.model.services.tags import CONNECTION_FAILURES, SHUTDOWN, ServiceState, describe_reason
 
 TROUBLES_MAX = 32
 """At most this many troubles concern services, because members can announce any number of services and reasons.
@@ -145,8 +145,9 @@ def _member_names(instances: list[SimilarInstances[Member]]) -> tuple[str, ...]:
 
 
 def _is_planned(cause: TroubleCause, instances: list[SimilarInstances[Member]]) -> bool:
-    """Return True for an outage in which no instance has failed or is down."""
-    return cause is TroubleCause.OUTAGE and all(one.state is ServiceState.DRAINED or has_left(one) for one in instances)
+    """Return True for an outage that only drains, shutdowns and leaves have caused."""
+    planned = (one.state is ServiceState.DRAINED or one.reason == SHUTDOWN or has_left(one) for one in instances)
+    return cause is TroubleCause.OUTAGE and all(planned)
 
 
 def has_left(instance: Instance[Member]) -> bool:

@@ -22,6 +22,7 @@ from gossipd.daemon.services.sources import NAMES_MAX, SCAN_TIME_MAX_S, SLOW_POL
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.daemon.settings.settings import Settings
 from gossipd.daemon.state.tags_recovery import recover_tags
+from gossipd.daemon.system import machine_shutdown
 from gossipd.daemon.tasks import open_tasks
 from gossipd.model.services.catalog import Catalog
 from tests.support.subsystems import FakeReadiness
@@ -234,3 +235,26 @@ def test_only_so_many_files_and_problems_are_read(tmp_path):
     assert same == files and "/0.json: is not read" in error
     problems = read_list({"services": [], "problems": ["x" * 1000] * 30}).problems
     assert problems == (*["x" * TEXT_LENGTH_MAX] * PROBLEMS_MAX, "only 20 of 30 problems are shown")
+
+
+@in_virtual_time
+async def test_a_shutdown_holds_the_instances_of_this_machine_until_it_is_cancelled(tmp_path, monkeypatch):
+    marker = tmp_path / "shutdown"
+    monkeypatch.setattr(machine_shutdown, "QUEUED_PATH", str(marker))
+    outside, local = Service("outside", 1, address="192.0.2.1"), Service("local", 2, address="127.0.0.2")
+    async with a_host(tmp_path, outside, local, Service("unit", 3, unit="absent")) as host:
+        container = {"name": "box", "port": 4, "address": "192.0.2.2", "origin": "container box"}
+        before = await host.list(WEB, container, {"name": "ended", "port": 5, "held": "exited"})
+        marker.touch()
+        assert await host.announced() == before | {
+            "web": "80:down:shutdown",
+            "local": "0:down:shutdown:2@127.0.0.2/shutdown",
+            "box": "0:down:shutdown:4@192.0.2.2/shutdown",
+        }
+        assert host.used() == [80], "the last instance serves until it stops"
+        status = ServiceTroubles(
+            host.engine, CurrentCatalog(host.engine), FakeReadiness(), host.supervisor.explanations
+        )
+        assert {one.services[0] for one in status.troubles() if one.is_planned} == {"web", "local", "box"}
+        marker.unlink()
+        assert await host.announced() == before

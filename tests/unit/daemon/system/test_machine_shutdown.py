@@ -6,6 +6,7 @@ import os
 
 import pytest
 
+from gossipd.daemon.services.sources import SLOW_POLL_S
 from gossipd.daemon.system import machine_shutdown
 from gossipd.daemon.system.machine_shutdown import QUEUED_PATH, pending_shutdown
 from gossipd.model.members.shutdowns import NO_SHUTDOWN, Shutdown, ShutdownState
@@ -44,6 +45,12 @@ def test_the_marker_of_the_unit_means_that_the_shutdown_has_begun(schedule):
     schedule.write_text("USEC=1799145660123456\nMODE=reboot\n")
     schedule.with_name("queued").touch()
     assert pending_shutdown() == Shutdown(ShutdownState.QUEUED)
+
+
+def test_a_shutdown_leaves_clients_five_seconds_after_the_daemon_has_noticed_it():
+    assert (
+        f"\nEnvironment=DRAIN_SECONDS={SLOW_POLL_S + 5:g}\n" in (ROOT / "systemd/gossipd-shutdown.service").read_text()
+    )
 
 
 def test_the_daemons_unit_starts_the_one_that_writes_the_marker():
