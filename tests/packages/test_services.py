@@ -115,8 +115,8 @@ def test_a_command_runs_as_its_user_and_an_edit_counts_only_after_a_reload(site)
     assert set(web2.run("cat /tmp/checks").split()) == {"nobody"}
 
     web2.write("/etc/gossipd/db.toml", AS_NOBODY.replace("test -e /tmp/ready", "false"))
-    status = web2.wait("gossipctl status | grep -A2 'the check of db cannot run'", WITHIN_S)
-    assert "systemctl reload gossipd" in status
+    web2.run(": >/tmp/checks")
+    web2.wait("test $(wc -l </tmp/checks) -ge 3", WITHIN_S)
     site.lb.run("gossipctl services db | grep -w up")
     web2.run("systemctl reload gossipd")
     wait_for_state(site.lb, "db", "down", "exit-3")

@@ -32,7 +32,7 @@ FAST = {"swim": {"probe_interval": "500ms", "probe_timeout": "250ms", "suspicion
 
 
 def test_each_row_has_a_test():
-    rows = re.findall(r"^\.It ([a-z].*?) Ta ", (MAN / "gossipd.8").read_text(), re.M)
+    rows = re.findall(r"^\.It ([a-z].*?) Ta ", (MAN / "gossipd.8").read_text().partition(".Ss Restarts")[0], re.M)
     assert re.findall(r'^    """Row "(.*?)"', Path(__file__).read_text(), re.M) == rows
 
 

@@ -26,7 +26,7 @@ def add_cluster(world, mdns_name, *names, seed="", **settings):
 
 
 def add_old_cluster(world, mdns_name, *names, seed=""):
-    """Add nodes that, like Serf and gossipd 0.4, neither send nor learn mDNS names until they are restarted."""
+    """Add nodes that, like Serf, neither send nor learn mDNS names until they are restarted."""
     for name in names:
         host = world.add(name, snapshot=b"")
         host.core._admission.adopt = lambda names, out: None

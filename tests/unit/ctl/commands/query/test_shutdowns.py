@@ -126,5 +126,5 @@ def test_members_that_report_no_shutdowns_are_named_once_before_the_first_batch(
     said = []
     cluster.script = lambda name: said.append(capsys.readouterr().err)
     assert roll()[::2] == (0, "")
-    assert said[0].startswith("gossipctl: note: web1, web2 run Serf or gossipd 0.4, where --wait cannot see")
+    assert said[0].startswith("gossipctl: note: web1, web2 run Serf, where --wait cannot see")
     assert said[1] == ""
