@@ -13,7 +13,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from gossipd.core.events import UserEvent
-from gossipd.core.jobs.failed_runs import labels_of, with_labels, without_labels
+from gossipd.core.jobs.failed_runs import Occasion, with_labels, without_labels
 from gossipd.core.jobs.record import event_values, payload_digest, read_event
 from gossipd.core.jobs.table import EARLIER_PAYLOADS_MAX, JobState, Payloads
 from gossipd.core.wire.reasons import BAD_FIELD
@@ -67,7 +67,7 @@ def owed_labels(state: JobState) -> str:
     if not state.has_failed:
         return ""
     has_last_failed = payloads.label and state.failure.order >= payloads.order > state.success.order
-    return with_labels(payloads.owed, [payloads.label] if has_last_failed else [])
+    return with_labels(payloads.owed, payloads.label if has_last_failed else "")
 
 
 def payloads_after(state: JobState, start: int, event: UserEvent) -> Payloads:
@@ -76,10 +76,16 @@ def payloads_after(state: JobState, start: int, event: UserEvent) -> Payloads:
     earlier = " ".join([one for one in unsuccessful(state) if one != digest][-EARLIER_PAYLOADS_MAX:])
     if state.schedule.text:
         return Payloads(start, digest, earlier=earlier)
-    return Payloads(start, digest, earlier=earlier, label=labels_of(event)[0], owed=owed_labels(state))
+    return Payloads(start, digest, earlier=earlier, label=Occasion.of(event, 0).payloads, owed=owed_labels(state))
 
 
-def payloads_without(payloads: Payloads, digest: str, labels: list[str]) -> Payloads:
+def payloads_with(state: JobState, label: str) -> Payloads:
+    """Return the payloads after a failure for this one, whose run a later one may have overtaken."""
+    owed = "" if state.schedule.text else with_labels(owed_labels(state), label)
+    return state.payloads._replace(revision=state.payloads.revision + 1, owed=owed)
+
+
+def payloads_without(payloads: Payloads, digest: str, labels: str) -> Payloads:
     """Return the payloads after a success for this one, whose run a later one may have overtaken."""
     earlier = " ".join(one for one in payloads.earlier.split() if one != digest)
     rest = payloads._replace(earlier=earlier, owed=without_labels(payloads.owed, labels))

@@ -23,7 +23,6 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from gossipd.base.text import format_duration
-from gossipd.core.jobs.failed_runs import payloads_advice
 from gossipd.core.jobs.members import has_job
 from gossipd.core.jobs.requests import owed_labels, payloads_without
 from gossipd.core.jobs.table import JUST_NOW, Dismissal, JobState, Reset, Result, Wait, time_of
@@ -221,10 +220,7 @@ def with_job_troubles(node: Node, troubles: Iterable[Trouble], wall_time: float,
         if status in TROUBLED:
             members = () if member in ("", node.name) else (member,)
             trouble = Trouble(TroubleCause.JOB, members, since, reason, advice, job=name, job_state=status)
-            if listed := payloads_advice(payloads):
-                private = advise(*listed, *advice)
-                trouble = replace(trouble, advice_parts=private, public_reason=reason, public_advice=advice)
-            found.append(trouble)
+            found.append(replace(trouble, payloads=payloads))
     return found
 
 
@@ -253,7 +249,7 @@ def dismissed(node: Node, state: JobState, wall_time: float, now: float, reset: 
     if due.late_s > due.excused_s + GRACE_S:
         gap_s = min(max(due.gap_s, 1), EXCUSE_MAX_S)
         due = due._replace(excused_s=(int(due.late_s) // gap_s + 1) * gap_s)
-    payloads = payloads_without(state.payloads, "", state.payloads.owed.splitlines())
+    payloads = payloads_without(state.payloads, "", state.payloads.owed)
     return JobState(failure=failure, dismissal=Dismissal(failure.order), wait=wait, due=due, payloads=payloads)
 
 

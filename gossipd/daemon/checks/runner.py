@@ -73,7 +73,7 @@ class CheckRunner:
                 retries = retries + 1 if failures.is_confirming and retries <= check.fall else 0
                 interval_s = _retry_s(check) if retries else check.interval_s
                 # By the wall clock, all members find a common fault together, which makes it one alert.
-                wall_time = self._engine.wall(self._engine.clock()) + ROUNDING_S
+                wall_time = self._engine.wall_time() + ROUNDING_S
                 with trio.move_on_after(interval_s - wall_time % interval_s + ROUNDING_S):
                     await is_replaced.wait()
 

@@ -17,7 +17,7 @@ import errno
 import os
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from math import inf
 
@@ -55,6 +55,7 @@ class Fault:
     advice: Advice
     services: tuple[str, ...] = ()
     job: str = ""
+    payloads: str = ""  # See `Trouble`.
     is_shared: bool = True  # If False, other members do not learn of the fault, whatever its cause.
     may_be_load: bool = False  # The fault is a timeout, which proves nothing while the daemon is short of CPU.
 
@@ -136,9 +137,8 @@ class Faults:
 
 def _trouble(fault: Fault, since: float) -> Trouble:
     public = fault.reason if traits_of(fault.cause).has_private_advice else ""
-    return Trouble(
-        fault.cause, (), since, fault.reason, fault.advice, services=fault.services, job=fault.job, public_reason=public
-    )
+    trouble = Trouble(fault.cause, (), since, fault.reason, fault.advice, services=fault.services, job=fault.job)
+    return replace(trouble, public_reason=public, payloads=fault.payloads)
 
 
 def quiet_time_s(moments: Sequence[float]) -> float:

@@ -60,7 +60,7 @@ class CrashRecord:
         engine = self._engine
         try:
             with suppress(OSError):
-                self._report(await in_thread(self._record_start, engine.wall(engine.clock())))
+                self._report(await in_thread(self._record_start, engine.wall_time()))
             await engine.life.end_requested.wait()
         finally:
             if engine.life.end_requested.is_set():

@@ -196,18 +196,26 @@ class Trouble:
     # and everyone else gets the trouble `without_secrets`.
     public_reason: str = ""
     public_advice: Advice = ()  # If this is set, it goes with `public_reason`, and names the trouble's one member.
+    payloads: str = ""  # A line for each event whose run has failed. Only `with_payloads` shows it, and no log does.
 
     @property
     def advice(self) -> str:
         """The advice as one sentence."""
         return advice_text(self.advice_parts)
 
+    def with_payloads(self) -> Trouble:
+        """Return the trouble for an administrator. Its advice lists the failed events, if one has a payload."""
+        if " " not in self.payloads:
+            return self
+        advice = advise(f"without a success: {', '.join(self.payloads.splitlines())}", *self.advice_parts)
+        return replace(self, advice_parts=advice, public_reason=self.public_reason or self.reason)
+
     def without_secrets(self, advice: Advice, advice_member: str = "") -> Trouble:
         """Return the trouble with its `public_reason`, if it has one, and with `advice` on how to get the details."""
         if not self.public_reason:
             return self
         if self.public_advice:
-            advice, advice_member = self.public_advice, "" if self.job else self.members[0]
+            advice, advice_member = self.public_advice, self.members[0]
         return replace(
             self, reason=self.public_reason, plural_reason="", advice_parts=advice, advice_member=advice_member
         )

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 
 from gossipd.config.handlers import Handler
-from gossipd.core.events import MemberEvent, UserEvent
-from gossipd.core.jobs.failed_runs import label_of, longest_after_s, payloads_advice
+from gossipd.core.events import UserEvent
+from gossipd.core.jobs.failed_runs import Occasion, label_of, longest_after_s
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.faults import FAILURE_KEPT_S, HandlerFaults
 from gossipd.daemon.handlers.dispatch.handler_notes import Failure, Note
@@ -34,49 +35,51 @@ class EventFailures:
         self._faults = faults
         self._on_change = on_change
         self._notes: Mapping[Handler, Note] = {}
+        self._edited: dict[Handler, Handler] = {}  # The present form of each handler that a reload has edited.
         engine.faults.add_poll(self._expire)
 
-    def replace(self, notes: Mapping[Handler, Note], inherited: Iterable[tuple[Handler, str, Failure]]) -> None:
+    def replace(
+        self,
+        notes: Mapping[Handler, Note],
+        edited: Mapping[Handler, Handler],
+        inherited: Iterable[tuple[Handler, str, Failure]],
+    ) -> None:
         """Follow these handlers, whose notes are blank, and give them the failures of their predecessors by label."""
         for handler in self._notes:
             self._engine.faults.clear((self, handler))
         self._notes = notes
+        forms = {old: edited.get(new, new) for old, new in self._edited.items()} | {**edited}
+        self._edited = {old: new for old, new in forms.items() if new in notes and old not in notes}
         for handler, label, failure in inherited:
             self._add(handler, label, failure)
 
-    def note_end(
-        self, handler: Handler, event: MemberEvent | UserEvent, outcome: str, arrived_at: float, order: int = 0
-    ) -> None:
+    def note_end(self, handler: Handler, label: str, run: Occasion, outcome: str, order: int = 0) -> None:
         """Record how a run has failed, in words that follow "its last run", or its success if `outcome` is "".
 
-        `arrived_at` is the wall time of the event's arrival, and `order` grows with each user event.
+        `order` grows with each user event.
         """
+        handler = self._edited.get(handler, handler)
         if handler not in self._notes:
             return
-        label = label_of(event.name) if isinstance(event, UserEvent) else event.kind
         if not outcome:
-            self._note_success(handler, label, event, arrived_at, order)
+            self._note_success(handler, label, run, order)
         elif not handler.once:
-            self._add(handler, label, Failure(outcome, int(self._wall_time()), order=order), event)
+            self._add(handler, label, Failure(outcome, int(self._engine.wall_time()), order=order), run)
 
-    def note_loss(
-        self, handler: Handler, label: str, outcome: str, ltime: int, order: int, event: UserEvent | None = None
-    ) -> None:
+    def note_loss(self, handler: Handler, label: str, run: Occasion, outcome: str, ltime: int, order: int) -> None:
         """Record a run that will not take place. The events up to `ltime` are earlier, even if they run later."""
-        self._add(handler, label, Failure(outcome, int(self._wall_time()), ltime + 1, order), event)
+        self._add(handler, label, Failure(outcome, int(self._engine.wall_time()), ltime + 1, order), run)
 
     def precedes_loss(self, handler: Handler, event: UserEvent) -> bool:
         """Return True if an event from before the restart is earlier than a lost run with the same name."""
         failure = self._notes[handler].failures.get(label_of(event.name))
         return bool(failure and event.is_replay and event.ltime < failure.ltime)
 
-    def _note_success(
-        self, handler: Handler, label: str, event: MemberEvent | UserEvent, arrived_at: float, order: int
-    ) -> None:
+    def _note_success(self, handler: Handler, label: str, run: Occasion, order: int) -> None:
         failures = self._notes[handler].failures
         if not (failure := failures.get(label)) or failure.order > order:
             return
-        if runs := failure.runs.after_success(event, arrived_at - failure.at, self._engine.node.members()):
+        if runs := failure.runs.after_success(run, failure.at, self._engine.node.members()):
             is_retry = runs != failure.runs._replace(is_last=False)  # The outcome may be that of the retried run.
             failures[label] = failure._replace(runs=runs, outcome="has failed" if is_retry else failure.outcome)
         else:
@@ -86,7 +89,7 @@ class EventFailures:
     def _expire(self) -> None:
         for handler, note in self._notes.items():
             for label, failure in [*note.failures.items()]:
-                excess_s = self._wall_time() - failure.at - FAILURE_KEPT_S
+                excess_s = self._engine.wall_time() - failure.at - FAILURE_KEPT_S
                 if failure.runs.members and excess_s >= 0 and excess_s >= longest_after_s(self._engine.node.members()):
                     del note.failures[label]
                     self._update(handler)
@@ -103,13 +106,11 @@ class EventFailures:
             log.info("failed runs dismissed names=%r", sorted(dismissed))
         return sorted(dismissed)
 
-    def _add(
-        self, handler: Handler, label: str, failure: Failure, event: MemberEvent | UserEvent | None = None
-    ) -> None:
+    def _add(self, handler: Handler, label: str, failure: Failure, run: Occasion | None = None) -> None:
         failures = self._notes[handler].failures
         label = label_among(failures, label)
         earlier = failures.pop(label, failure)
-        runs = earlier.runs.after_failure(event) if event else earlier.runs
+        runs = earlier.runs.after_failure(run) if run else earlier.runs
         failures[label] = (failure if earlier.order <= failure.order else earlier)._replace(runs=runs)
         self._update(handler)
 
@@ -128,16 +129,13 @@ class EventFailures:
         if others:
             words += f"; other events without a success: {len(others)}"
         advice = advise(
-            *payloads_advice(runs.payloads),
             *OUTPUT_ADVICE,
             "to dismiss this, run:" if runs.members else "send the event again, or to dismiss this, run:",
             command(f"gossipctl reset-failed {shell_word(label)}"),
         )
-        age_s = max(self._wall_time() - min(failure.at for failure in failures.values()), 0.0)
-        self._engine.faults.report((self, handler), self._faults.fault(handler, words, advice), age_s=age_s)
-
-    def _wall_time(self) -> float:
-        return self._engine.wall(self._engine.clock())
+        age_s = max(self._engine.wall_time() - min(failure.at for failure in failures.values()), 0.0)
+        fault = replace(self._faults.fault(handler, words, advice), payloads=runs.payloads)
+        self._engine.faults.report((self, handler), fault, age_s=age_s)
 
 
 def label_among(labels: Mapping[str, object], label: str) -> str:

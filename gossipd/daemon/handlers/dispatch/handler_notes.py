@@ -83,12 +83,15 @@ class HandlerNotes:
 
 
 def _fields_of(note: Note) -> dict[str, object]:
+    rows = {name: [name, failure.outcome, failure.at, failure.ltime] for name, failure in note.failures.items()}
     return {
         "events": note.identity.events,
         "script": note.identity.script,
         "alerts": note.alerts_key,
         "earlier": note.earlier_scripts,
-        "failures": [[name, failure.outcome, failure.at, failure.ltime] for name, failure in note.failures.items()],
+        "failures": [row for name, row in rows.items() if not note.failures[name].runs.members],
+        # Version 0.5 would take these for user events, and never end them.
+        "members": [row for name, row in rows.items() if note.failures[name].runs.members],
         "runs": {name: failure.runs for name, failure in note.failures.items()},
         "unsaved": note.unsaved,
     }
@@ -103,7 +106,7 @@ def _read_note(fields: dict[str, Any]) -> Note:
             read_number(ltime, LTIME_LIMIT + 1),
             runs=runs.get(name, FailedRuns()),
         )
-        for name, outcome, at, ltime in fields["failures"]
+        for name, outcome, at, ltime in fields["failures"] + fields.get("members", [])
     }
     return Note(
         Identity(_text(fields["events"]), _text(fields["script"])),

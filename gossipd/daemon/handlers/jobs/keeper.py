@@ -79,7 +79,9 @@ class JobKeeper:
         rows = self._table.rows(self._engine.clock())
         digests = (digest for name in self._table.names() for digest in unsuccessful(self.state(name)))
         sent = {digest: self.sent[digest] for digest in digests if digest in self.sent}
-        heading = json.dumps([int(self._wall_time()), self._limits, self._schedules, sent]).encode() if rows else b""
+        heading = (
+            json.dumps([int(self._engine.wall_time()), self._limits, self._schedules, sent]).encode() if rows else b""
+        )
         return b"\n".join([heading, *rows])
 
     def merge(self, encoded: bytes) -> None:
@@ -88,7 +90,7 @@ class JobKeeper:
         off_s = 0.0
         try:
             saved_at, limits, schedules, sent, *_ = json.loads(heading) + [{}, {}]  # Version 0.4 stores two values.
-            off_s = self._wall_time() - read_number(saved_at, SECONDS_MAX)
+            off_s = self._engine.wall_time() - read_number(saved_at, SECONDS_MAX)
             self._limits = {name: read_number(limit, SECONDS_MAX) for name, limit in limits.items()}
             self._schedules = {name: read_text(schedules.get(name, ""), NAME_MAX) for name in limits}
             self.sent |= {key[:DIGEST_LENGTH_MAX]: read_number(count, SECONDS_MAX) for key, count in sent.items()}
@@ -152,10 +154,12 @@ class JobKeeper:
             if all(one.status == "alive" for one in others):  # A departed member could not object.
                 self._remove(name)
             if not others and name in self._table:  # It begins anew if it is added again.
-                self.put(name, dismissed(node, self.state(name), self._wall_time(), now, Reset.ADDED))
+                self.put(name, dismissed(node, self.state(name), self._engine.wall_time(), now, Reset.ADDED))
                 self._drop_plan(name)
         for name in self._table.names():
-            if name not in self._ever_had and (news := unknown_run(node, self.state(name), 0, self._wall_time())):
+            if name not in self._ever_had and (
+                news := unknown_run(node, self.state(name), 0, self._engine.wall_time())
+            ):
                 self.put(name, news)
         node.job_members.observe(now)
         self._engine.run_in_core(node.host.shared_log.send_rows)
@@ -183,7 +187,7 @@ class JobKeeper:
             news = news._replace(setup=Setup(self._next_order(setup.order), self._node.name, 1, limit_s))
 
         text, shared = handler.schedule, state.schedule
-        if text != self._schedules.get(name) and schedule_fault(handler, self._wall_time()):
+        if text != self._schedules.get(name) and schedule_fault(handler, self._engine.wall_time()):
             text = self._schedules.get(name, "")  # An unverified schedule could stop the job on all members.
         is_edited = self._schedules.get(name, text) != text
         away_s = AUTHOR_AWAY_S if text else inf  # The job must not stop unnoticed while its only schedule is away.
@@ -191,7 +195,7 @@ class JobKeeper:
             order = self._next_order(shared.order) if is_edited or shared.text else self._first_order(shared.order)
             news = news._replace(schedule=Schedule(order, self._node.name, text))
         was_unscheduled = is_added_again or not (shared.text or self._schedules.get(name))
-        if text and was_unscheduled and state.due.at < self._wall_time() - GRACE_S:
+        if text and was_unscheduled and state.due.at < self._engine.wall_time() - GRACE_S:
             self._drop_plan(name)
 
         if news != JobState():
@@ -219,11 +223,11 @@ class JobKeeper:
             self.put(name, JobState(due=Due(due.order + 1)))
 
     def _next_order(self, order: int) -> int:
-        return 1 + max(order, int(self._wall_time() * 1000))
+        return 1 + max(order, int(self._engine.wall_time() * 1000))
 
     def _first_order(self, order: int) -> int:
         """Return an order that lies below every edit and falls with time, because a cluster may have a schedule."""
-        return 1 + max(order, SECONDS_MAX - int(self._wall_time()))
+        return 1 + max(order, SECONDS_MAX - int(self._engine.wall_time()))
 
     def state(self, name: str) -> JobState:
         return self._table.get(name, self._engine.clock())
@@ -237,7 +241,7 @@ class JobKeeper:
         A job without members is removed until one of them returns, but only by its name, or it would stop unnoticed.
         That needs no trouble if all of them are retired.
         """
-        node, now, wall_time = self._node, self._engine.clock(), self._wall_time()
+        node, now, wall_time = self._node, self._engine.clock(), self._engine.wall_time()
         names = []
         for name in [name for name in self._table.names() if once in ("", name)]:
             status = judge(node, name, wall_time, now).status
@@ -252,6 +256,3 @@ class JobKeeper:
                     self._remove(name)
                     self._drop_plan(name)
         return names
-
-    def _wall_time(self) -> float:
-        return self._engine.wall(self._engine.clock())

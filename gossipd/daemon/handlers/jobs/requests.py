@@ -113,7 +113,7 @@ def is_spared(engine: Engine) -> bool:
     """Return True if this member should leave its jobs to others, because it is drained or about to shut down."""
     node = engine.node
     shutdown = node.host.rolling_runs.pending_shutdown()
-    is_near = shutdown.due <= engine.wall(engine.clock()) + SHUTDOWN_AHEAD_S
+    is_near = shutdown.due <= engine.wall_time() + SHUTDOWN_AHEAD_S
     return _is_drained(node, node.name) or (shutdown.state is not ShutdownState.NONE and is_near)
 
 

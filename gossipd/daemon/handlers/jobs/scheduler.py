@@ -160,7 +160,7 @@ class Scheduler:
     def _last_due_event(self, state: JobState) -> UserEvent | None:
         """Return the event of the last due time if the last run was for that. A new member has no record of it."""
         try:
-            event = due_event(self._name, last_due(state.schedule.text, self._engine.wall(self._engine.clock())))
+            event = due_event(self._name, last_due(state.schedule.text, self._engine.wall_time()))
         except ValueError:  # The job has no schedule that this member can follow.
             return None
         return event if payload_digest(event) == state.payloads.last else None

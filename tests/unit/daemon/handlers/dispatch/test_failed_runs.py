@@ -1,5 +1,6 @@
 """Which success makes up for a failed run, and how the trouble names its payload or member."""
 
+import json
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -8,13 +9,15 @@ import trio
 
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MemberEvent
 from gossipd.core.jobs.failed_runs import LABELS_MAX, SPREAD_S
+from gossipd.core.jobs.requests import owed_labels
+from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch.faults import FAILURE_KEPT_S
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.daemon.handlers.service.protocol import ServiceStopped
 from gossipd.model.services.tags import AFTER_S, AFTER_TAG
 from tests.support.members import build_member
 from tests.support.virtual import in_virtual_time
-from tests.unit.daemon.handlers.dispatch.test_event_failures import FAILS, JOB, ON_USER, daemon  # noqa: F401
+from tests.unit.daemon.handlers.dispatch.test_event_failures import FAILS, JOB, ON_USER, Service, daemon  # noqa: F401
 from tests.unit.daemon.handlers.dispatch.test_faults import reasons
 from tests.unit.daemon.handlers.support import FakeLauncher, Script, table, user
 
@@ -31,11 +34,10 @@ def deploy(payload):
 
 
 class Bench:
-    """Runs events through one handler, on a wall clock that follows the virtual time."""
+    """Runs events through one handler."""
 
     def __init__(self, engine, dispatcher, launcher, handler):
         self.engine, self.dispatcher, self._launcher, self._handler = engine, dispatcher, launcher, handler
-        engine.wall = lambda now: 1_800_000_000 + now
 
     async def run(self, *events, script=None, wait_s=0.0):
         """Queue the events together, and return the reasons of the troubles when their runs have ended."""
@@ -46,7 +48,9 @@ class Bench:
         return reasons(self.engine)
 
     def listed(self):
-        return self.engine.faults.troubles()[0].advice.partition("without a success: ")[2].partition(";")[0]
+        (trouble,) = self.engine.faults.troubles()
+        assert "without a success" not in trouble.advice  # The log and the alerts get this.
+        return trouble.with_payloads().advice.partition("without a success: ")[2].partition(";")[0]
 
     def add_alerts(self, after):
         """Add another member with this tag."""
@@ -55,10 +59,12 @@ class Bench:
 
 
 @pytest.fixture
-def bench(daemon):  # noqa: F811
+def bench(daemon, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(Engine, "wall", lambda engine, now: 1_800_000_000 + now)
+
     @asynccontextmanager
-    async def run(handler):
-        async with daemon(launcher := FakeLauncher(), handler) as (engine, dispatcher):
+    async def run(handler, launcher=None):
+        async with daemon(launcher := launcher or FakeLauncher(), handler) as (engine, dispatcher):
             await trio.sleep(0.1)
             yield Bench(engine, dispatcher, launcher, handler)
 
@@ -150,3 +156,52 @@ async def test_a_failure_for_a_member_ends_with_a_reset_or_its_handler_and_a_sto
         assert await one.run()
         one.dispatcher.replace([ON_USER])
         assert not await one.run()
+
+
+@in_virtual_time
+async def test_a_failure_for_a_member_counts_although_its_handler_was_edited_during_the_run(bench, tmp_path):
+    async with bench(ON_MEMBERS, FakeLauncher(a=Script(10, 3))) as one:
+        one.dispatcher._enqueue(ON_MEMBERS, changed("web2"))
+        for timeout_s in 70, 80:
+            await trio.sleep(1)
+            one.dispatcher.replace([replace(ON_MEMBERS, timeout_s=timeout_s)])
+        assert (await one.run(wait_s=10))[0].endswith("(for web2)")
+    (stored,) = json.loads((tmp_path / "snapshot.handlers").read_text().splitlines()[-1])["handlers"]
+    assert (stored["failures"], len(stored["members"])) == ([], 1)  # Version 0.5 reads only the first.
+
+
+@pytest.mark.parametrize("handler", [JOB, replace(JOB, unique=True)])
+@pytest.mark.parametrize("status", [3, 0])
+@in_virtual_time
+async def test_a_run_that_outlasts_a_restart_counts_for_its_own_payload(bench, handler, status):
+    service = Service(a=Script(50, status))
+    async with bench(handler, service) as one:
+        await one.run(deploy(b"1"), script=FAILS, wait_s=2)
+        service.scripts["a"] = Script(50, status)
+        for event in replace(deploy(b"1"), attempt=2), deploy(b"2"):
+            one.dispatcher._enqueue(handler, event)
+        await trio.sleep(5)
+    service.scripts["a"] = Script(60)
+    async with bench(handler, service) as one:
+        await trio.sleep(200)
+        assert len(service.runs) == 3
+        if handler.unique:
+            assert owed_labels(one.engine.node.jobs.get("job", trio.current_time())) == ("deploy 1" if status else "")
+        else:
+            assert [trouble.payloads for trouble in one.engine.faults.troubles()] == (["deploy 1"] if status else [])
+
+
+@pytest.mark.parametrize(("status", "is_trouble"), [(3, True), (0, False)])
+@in_virtual_time
+async def test_a_plain_run_that_outlasts_a_restart_is_not_hidden_by_the_next_and_ends_an_old_failure(
+    bench, status, is_trouble
+):
+    service = Service()
+    async with bench(ON_USER, service) as one:
+        await one.run(deploy(b"0"), script=FAILS, wait_s=100)
+        service.scripts["a"] = Script(50, status)
+        for payload in b"1", b"2":
+            one.dispatcher._enqueue(ON_USER, deploy(payload))
+        await trio.sleep(5)
+    async with bench(ON_USER, service) as one:
+        assert bool(await one.run(wait_s=200)) == is_trouble and len(service.runs) == 3

@@ -527,11 +527,7 @@ async def test_a_query_does_not_start_long_after_its_timeout(caplog, busy_s, sta
 
 
 @in_virtual_time
-async def test_a_script_that_hangs_is_a_trouble_when_it_has_kept_out_two_queries():
+async def test_queries_that_a_slow_script_keeps_out_are_no_trouble():
     engine = an_engine()
-    async with running(engine, ON_QUERY, launcher=FakeLauncher(secret=Script(100))):
-        events = (replace(query(id), deadline=3) for id in (1, 2, 3))
-        assert await after(engine, 34, *events) == [
-            "handler 1 (query) keeps failing: its last run could not be carried out"
-        ]
-        assert not await after(engine, 70)
+    async with running(engine, ON_QUERY, launcher=FakeLauncher(secret=Script(120))):
+        assert not await after(engine, 100, *(replace(query(id), deadline=3) for id in (1, 2, 3)))

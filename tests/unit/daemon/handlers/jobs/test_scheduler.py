@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from gossipd.core.jobs.failed_runs import Occasion
 from gossipd.core.jobs.plan import PLANNER_AWAY_S, RUNNER_AWAY_S, TURN_S, TURNS_MAX, Planner
 from gossipd.core.jobs.states import EXCUSE_MAX_S
 from gossipd.core.jobs.table import JobState
@@ -547,7 +548,7 @@ async def test_the_result_of_a_run_from_before_a_restart_counts_after_the_job_is
     async with job_cluster(tmp_path, EVERY_OTHER_MINUTE, size=2) as cluster:
         cluster.scripts["backup"] = Script(100)
         await trio.sleep_until(130)
-        token = cluster.live[1].dispatcher.jobs.of(EVERY_OTHER_MINUTE).new_token()
+        token = cluster.live[1].dispatcher.jobs.of(EVERY_OTHER_MINUTE).new_token(Occasion())
 
         async def resume(report, guard):
             report(token, None)

@@ -427,7 +427,7 @@ EARLIER = "the job backup has not succeeded for an earlier event"
 
 def job_advice(cluster, number):
     (trouble,) = (one for one in cluster.live[number].backend.health.troubles() if one.cause == "job")
-    return trouble.advice.partition(";")[0], trouble.without_secrets(()).advice
+    return trouble.with_payloads().advice.partition(";")[0], trouble.advice
 
 
 @in_virtual_time
