@@ -71,6 +71,7 @@ def test_a_deleted_quadlet_is_not_missing_after_a_boot_and_a_dismissal_ends_all_
     wait_for_states(lb, web="up", deleted="up", plain="up")
     with lb.start("gossipctl query crash --node web1 --batch 1 --wait 10m") as rolling_run:
         wait_for_states(lb, web="exited", deleted="up", plain="up")
+        web1.wait("gossipctl status | grep 'reset-failed web'", WITHIN_S)  # It is down before it counts as crashed.
         assert rolling_run.poll() is None and web1.run("gossipctl reset-failed web") == "reset: web\n"
         text, _ = rolling_run.communicate(timeout=WITHIN_S)
         assert rolling_run.returncode == 0, text

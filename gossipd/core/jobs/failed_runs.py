@@ -68,7 +68,7 @@ class FailedRuns(NamedTuple):
         """Return the names of the members as the end of a reason, or "" if there are none."""
         names = [label.partition(" ")[2] or MORE for label in self.members.splitlines()]
         shown = names if len(names) <= NAMES_SHOWN else [*names[:NAMES_SHOWN], MORE]
-        return f" (for {', '.join(shown)})" if names else ""
+        return f"; members: {', '.join(shown)}" if names else ""
 
 
 def longest_after_s(members: Iterable[Member]) -> float:

@@ -145,12 +145,12 @@ class _Case:
         since = self._now - max(self._wall_time - time_of(failure, self._wall_time), 0.0)
         reason = f"{LAST_RUN}{self._name} {failure.failure}"
         again = advise("to run it again, run:", self._run_command())
-        if failure.order < self.state.success.order:
-            status = JobStatus.FAILED
+        owed = owed_labels(self.state)
+        if owed and (failure.order < self.state.success.order or self.state.payloads.label not in owed.splitlines()):
             reason = f"the job {self._name} has not succeeded for an earlier event"
             again = advise("send that event again")
         remedy = advise(*self._output_advice(failure.member), *again)
-        return self._trouble(status, failure.member, since, reason, remedy)._replace(payloads=owed_labels(self.state))
+        return self._trouble(status, failure.member, since, reason, remedy)._replace(payloads=owed)
 
     def missed(self) -> Verdict | None:
         node = self._node

@@ -119,7 +119,7 @@ async def test_each_failed_payload_needs_its_own_retry_and_the_list_is_bounded(b
 async def test_one_failure_for_a_member_is_a_trouble_until_a_run_for_that_member_succeeds(bench, script, outcome):
     async with bench(ON_MEMBERS) as one:
         last = await one.run(changed("web2"), script=script)
-        assert last == [f"{NOT_SUCCEEDED} its last run for the event member-join {outcome} (for web2)"]
+        assert last == [f"{NOT_SUCCEEDED} its last run for the event member-join {outcome}; members: web2"]
         earlier = await one.run(changed("web3"), changed("web2", kind=MEMBER_FAILED))
         assert earlier == [last[0].replace("its last", "an earlier")]
     async with bench(ON_MEMBERS) as one:
@@ -131,8 +131,8 @@ async def test_one_failure_for_a_member_is_a_trouble_until_a_run_for_that_member
 async def test_a_handler_with_once_names_its_members_too(bench):
     async with bench(replace(ON_MEMBERS, once="job")) as one:
         failed = await one.run(changed(*"abcde"), script=FAILS)
-        assert failed == ["the last run of the job job failed with status 3 (for a, b, c, ...)"]
-        assert await one.run(changed(*"abd")) == ["an earlier run of the job job has failed (for c, e)"]
+        assert failed == ["the last run of the job job failed with status 3; members: a, b, c, ..."]
+        assert await one.run(changed(*"abd")) == ["an earlier run of the job job has failed; members: c, e"]
         assert not await one.run(changed(*"ce"))
 
 
@@ -165,7 +165,7 @@ async def test_a_failure_for_a_member_counts_although_its_handler_was_edited_dur
         for timeout_s in 70, 80:
             await trio.sleep(1)
             one.dispatcher.replace([replace(ON_MEMBERS, timeout_s=timeout_s)])
-        assert (await one.run(wait_s=10))[0].endswith("(for web2)")
+        assert (await one.run(wait_s=10))[0].endswith("; members: web2")
     (stored,) = json.loads((tmp_path / "snapshot.handlers").read_text().splitlines()[-1])["handlers"]
     assert (stored["failures"], len(stored["members"])) == ([], 1)  # Version 0.5 reads only the first.
 
