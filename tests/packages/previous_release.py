@@ -193,8 +193,7 @@ def main(previous: Path) -> int:
             if title == "the upgrade":
                 for machine in cluster.machines:
                     edit_alert_handler(machine)
-                with cluster.open_alert():
-                    print("the loaded handlers send alerts after an edit", flush=True)
+                    machine.run("gossipctl alert test")
             print(f"failed requests in {title}: {' and '.join(map(describe_load, loads.values()))}", flush=True)
             has_failures |= any(load.failures for load in loads.values())
     return int(has_failures)
