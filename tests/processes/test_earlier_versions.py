@@ -246,7 +246,10 @@ def test_the_waiting_run_the_failed_job_and_the_open_incident_of_0_3_take_effect
         lab.gossipd(name, key=FIRST_KEY, settings={"network": {"cluster": "shop"}}).start([agent.gossip])
     assert wait_until(deploys.read_text, "the waiting run starts") == "v2\n"
     assert "the job backup failed with status 3" in agent.ctl("status")[1]
+    lost = "an earlier run for the event deploy has no result"
+    wait_until(lambda: lost in agent.ctl("status")[1], "the success for v2 does not hide that v1 was cut short")
     with agent.client() as client:
+        assert client.reset_failed("deploy") == ["deploy"]
         for date in b"2027-01-03", b"2027-01-04":
             client.send_event("backup", date, coalesce=False)
     assert wait_until(backups.read_text, "only the new date has a run") == "2027-01-04\n"

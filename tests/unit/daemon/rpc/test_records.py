@@ -57,8 +57,9 @@ from gossipd.model.health.troubles import Trouble
 )
 def test_every_field_is_sent_under_its_key_in_a_fixed_order(value, expected):
     assert list(struct(value).items()) == list(expected.items())
-    # The first of these replaces the advice if needed, the jobs' records have the second, and only alerts the third.
-    sent = [field for field in fields(value) if field.name not in ("public_advice", "job_state", "verdicts")]
+    # The first two of these go into the advice, the jobs' records have the third, and only alerts the fourth.
+    unsent = "public_advice", "payloads", "job_state", "verdicts"
+    sent = [field for field in fields(value) if field.name not in unsent]
     assert len(sent) == len(expected.keys() - {"Advice"})  # That key repeats AdviceParts as text.
 
 
