@@ -73,6 +73,14 @@ def test_each_condition_of_the_daemon_appears_in_the_statistics():
     }
 
 
+def test_only_administrators_learn_the_payloads_of_failed_runs():
+    backend = a_quiet_backend()
+    backend.health.troubles = lambda: [Trouble(TroubleCause.JOB, (), 2.0, "failed", payloads="import secret")]
+    (private,) = backend.health_body(with_secrets=True)["Troubles"]
+    assert (private["Advice"], private["PublicReason"]) == ("without a success: import secret", "failed")
+    assert "secret" not in repr(backend.health_body())
+
+
 def test_the_health_reply_dates_its_troubles_by_the_wall_clock():
     backend = a_quiet_backend()
     backend.health.troubles = lambda: [Trouble(TroubleCause.DOWN, ("bea",), 2.0, "silent")]
