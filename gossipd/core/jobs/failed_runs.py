@@ -81,8 +81,12 @@ def label_of(text: str) -> str:
     """Return the text, or a substitute that can be shown and typed if it cannot. No label is "*"."""
     if text.isprintable() and 0 < len(text) <= LABEL_MAX and text != "*":
         return text
-    suffix = f"...{blake2b(to_bytes(text), digest_size=8).hexdigest()}"
+    suffix = f"...{digest_of(text)}"
     return printable(text)[: LABEL_MAX - len(suffix)] + suffix
+
+
+def digest_of(text: str) -> str:
+    return blake2b(to_bytes(text), digest_size=8).hexdigest()
 
 
 def with_labels(labels: str, added: str) -> str:

@@ -8,12 +8,11 @@ has changed too.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from hashlib import blake2b
 from typing import NamedTuple, TypeVar
 
-from gossipd.base.text import to_bytes
 from gossipd.config.handlers import Handler
 from gossipd.core.event_filters import USER, matches_kind_and_name
+from gossipd.core.jobs.failed_runs import digest_of
 
 T = TypeVar("T")
 
@@ -29,10 +28,6 @@ def identity_of(handler: Handler) -> Identity:
     filters = sorted({(kind, name) for kind, name in handler.filters})
     events = ascii((filters, handler.once, handler.unique, handler.unsafe_names, handler.signers))
     return Identity(digest_of(events), digest_of(f"{handler.user}\0{handler.script}"))
-
-
-def digest_of(text: str) -> str:
-    return blake2b(to_bytes(text), digest_size=8).hexdigest()
 
 
 def successors(before: Collection[Handler], after: Collection[Handler]) -> dict[Handler, Handler]:
