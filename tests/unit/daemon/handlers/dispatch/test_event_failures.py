@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from gossipd.core.jobs.failed_runs import LABEL_MAX
+from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.dispatch import dispatcher as dispatcher_module
 from gossipd.daemon.handlers.dispatch.event_failures import NAMES_MAX
 from gossipd.daemon.handlers.dispatch.faults import CUT_SHORT, FAILURE_KEPT_S, LONG_RUN_S, NO_RESULT
@@ -363,7 +364,8 @@ JOB_LOST = [f"the last run of the job job {jobs.NO_RESULT}"]
 @pytest.mark.parametrize("loses_power", [False, True])
 @pytest.mark.parametrize("events", [1, 2])
 @in_virtual_time
-async def test_a_job_without_unique_is_a_trouble_only_if_its_result_is_lost(daemon, events, loses_power):
+async def test_a_job_without_unique_is_a_trouble_only_if_its_result_is_lost(daemon, monkeypatch, events, loses_power):
+    monkeypatch.setattr(Engine, "wall", lambda engine, now: 1_800_000_000 + now)
     service = Service(a=Script(100))
     async with daemon(service, JOB) as (engine, dispatcher):
         for ltime in range(events):

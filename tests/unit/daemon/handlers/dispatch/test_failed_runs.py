@@ -205,3 +205,14 @@ async def test_a_plain_run_that_outlasts_a_restart_is_not_hidden_by_the_next_and
         await trio.sleep(5)
     async with bench(ON_USER, service) as one:
         assert bool(await one.run(wait_s=200)) == is_trouble and len(service.runs) == 3
+
+
+@pytest.mark.parametrize("handler", [ON_USER, JOB])
+@in_virtual_time
+async def test_a_run_that_a_power_cut_has_lost_is_not_hidden_by_the_next_payload(bench, handler):
+    async with bench(handler, Service(a=Script(50))) as one:
+        one.dispatcher._enqueue(handler, deploy(b"1"))
+        await trio.sleep(5)
+    async with bench(handler, Service()) as one:
+        assert await one.run(deploy(b"2"), wait_s=AFTER_S + SPREAD_S)
+        assert not await one.run(deploy(b"3"))
