@@ -63,7 +63,9 @@ class OwnVerdicts:
     def _change(self, subject: str, failures: Sequence[Failure], end: CheckState, now: float) -> None:
         wall_time = self._wall(now)
         by_id = {f"{subject}/{one.key}": one for one in failures}
-        starts = {id: min(self._starts.get(id, NUMBER_MAX), int(wall_time)) for id in by_id}
+        changed = {f"{subject}/{one.key}" for one in self.of(subject) if one[:2] not in (new[:2] for new in failures)}
+        kept = {id: at for id, at in self._starts.items() if id not in changed}  # A new state has its own start.
+        starts = {id: min(kept.get(id, NUMBER_MAX), int(wall_time)) for id in by_id}
         self._starts = {id: at for id, at in self._starts.items() if subject_of(id) != subject} | starts
         self._failures = {name: some for name, some in (self._failures | {subject: failures}).items() if some}
         verdicts = [

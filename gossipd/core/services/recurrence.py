@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from gossipd.core.serf.tags import decode_services
 from gossipd.core.services.name_tags import instance_label
 from gossipd.core.services.troubles import TROUBLES_MAX
@@ -61,8 +63,9 @@ class Recurrence:
 
 def _trouble(instance_id: str, began: dict[str, float], metas: dict[str, bytes]) -> Trouble:
     names = tuple(sorted(began))
-    service = instance_id.partition("@")[0]
+    service, _, place = instance_id.partition("@")
     reason = f"{instance_label(metas[names[0]], instance_id)} keeps failing, but is up at the moment"
     advice = advise(f"on {shell_word(names[0])}, run:", command("journalctl -e"))
     since = min(began.values())
-    return Trouble(TroubleCause.RECURRING, names, since, reason, advice, advice_member=names[0], services=(service,))
+    trouble = Trouble(TroubleCause.RECURRING, names, since, reason, advice, advice_member=names[0], starts=began)
+    return replace(trouble, services=(service,), place=place)

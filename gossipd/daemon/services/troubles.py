@@ -58,7 +58,9 @@ class ServiceTroubles:
         inputs = catalog.troubled(name), explanations, sees_cluster
         if self._inputs != inputs:
             self._update_start_times(catalog, sees_cluster)
-            self._troubles = service_troubles(catalog, name, explanations, self._start_of, sees_cluster=sees_cluster)
+            self._troubles = service_troubles(
+                catalog, name, explanations, self._start_of, sees_cluster=sees_cluster, starts_of=self._starts_of
+            )
             self._inputs = inputs
         # An event may arrive after its change has been seen here, and must not date the member's next change.
         self._event_times = {}
@@ -132,5 +134,8 @@ class ServiceTroubles:
         is_outage = similar.state is not ServiceState.DRAINED or similar.service in self._all_drained
         if is_outage and similar.service in self._outage_since:
             return self._outage_since[similar.service]
+        return min(self._starts_of(similar).values())
+
+    def _starts_of(self, similar: SimilarInstances[Member]) -> dict[str, float]:
         times = self._since[similar.id, similar.state]
-        return min(map(times.__getitem__, similar.names))
+        return {name: times[name] for name in similar.names}
