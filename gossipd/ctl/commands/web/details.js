@@ -176,12 +176,13 @@ function detailsView(cluster, doubt) {
   );
 }
 
-function memberTroubleView(cluster, {group, reason, advice}, position) {
+function memberTroubleView(cluster, {group, reason, since, advice}, position) {
   const size = cluster.groupsById.get(group)?.members.length; // the group of a member that is gone may be gone too
   return h(
     "div",
     {key: `${group} ${position}`}, // a check may have several troubles in one group
     printable(reason),
+    h("span", {class: "dim"}, " · ", groupTime({since}, cluster.now)),
     size > 1 && h("span", {class: "dim"}, ` · one of ${pluralize(size, "member")}`),
     adviceView(advice),
   );

@@ -100,7 +100,7 @@ class JournalCache:
     def changes(self, reading: Reading) -> Sequence[Change]:
         """Return the events, and read them again if the members or the troubles have changed, or it is time."""
         state = (
-            [(trouble.cause, trouble.check, trouble.members) for trouble in reading.health.troubles],
+            [(one.cause, one.subjects, one.state, one.members) for one in reading.health.troubles],
             [silence.id for silence in reading.health.silences],
             [(one.name, one.shown_status, one.incarnation) for one in reading.members],
         )

@@ -13,7 +13,6 @@ from typing import Any
 
 from gossipd.base.text import printable
 from gossipd.ctl.text.output import encode_json
-from gossipd.model.health.troubles import THIS_MACHINE
 
 # The files that are inlined, in this order. Each becomes an element of its own.
 STYLES = ("page.css", "members.css")
@@ -105,7 +104,7 @@ def _noscript_page(data: dict[str, Any]) -> Iterator[str]:
 def _noscript_trouble(group: dict[str, Any]) -> str:
     """Return the list item for a group of troubles, with all its members."""
     since = f"{'harmless, ' if group['harmless'] else ''}since {_local_time(group['since']):%Y-%m-%d %H:%M:%S %Z}"
-    names = ", ".join(group["members"]) or THIS_MACHINE
+    names = ", ".join(group["members"])
     outages = f"; {group['outages']}" if group["outages"] else ""
     return f"<li><b>{_html(group['reason'])}</b> ({since}): {_html(names + outages)}</li>"
 

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from hashlib import sha256
+from itertools import pairwise, takewhile
 from math import inf
 from operator import attrgetter
 from typing import NamedTuple
 
 from gossipd.base.text import to_bytes
 from gossipd.ctl.commands.web.cluster import URGENCY, Cluster, State
-from gossipd.ctl.commands.web.episodes import Ending, Episode
+from gossipd.ctl.commands.web.episodes import Ending, Episode, Kind
 from gossipd.ctl.commands.web.history import History
+from gossipd.ctl.text.cutting import ELLIPSIS
 from gossipd.model.health.incidents import NOTABLE_MEMBERS_MIN, find_incidents
 from gossipd.model.health.shared_tags import SharedTag, find_shared_tags
 
@@ -40,7 +42,8 @@ class Incident(NamedTuple):
     latest_start: float
     end: float  # infinite while the episodes last
     ending: Ending | None  # None while they last, and for joins and leaves
-    reason: str | None
+    kind: Kind
+    reasons: frozenset[str]
     group_id: str | None
     over_by: float  # later than `end` if it is not known when in between the episodes have ended
 
@@ -63,17 +66,19 @@ class Row(NamedTuple):
 
     @property
     def repeats(self) -> bool:
-        """True if the incidents are those of the same members, as opposed to one member after another."""
-        return len(self.incidents) > 1 and all(incident.names == self.names for incident in self.incidents)
+        """True if the same members have had one incident after another."""
+        in_turn = all(one.end <= later.start and one.names == later.names for one, later in pairwise(self.incidents))
+        return len(self.incidents) > 1 and in_turn
 
 
 def incidents_of(episodes: Iterable[Episode]) -> list[Incident]:
     """Combine the episodes into incidents, and return those sorted by their start."""
     similar: dict[Hashable, list[Episode]] = {}
     for episode in episodes:
-        trouble = episode.group_id or (episode.reason if episode.state is State.TROUBLE else None)
         service = episode.name if episode.state is State.OUTAGE else None
-        similar.setdefault((episode.state, _ending(episode), trouble, service), []).append(episode)
+        similar.setdefault((episode.state, _ending(episode), episode.group_id or episode.kind, service), []).append(
+            episode
+        )
     incidents = [
         _incident(part)
         for alike in similar.values()
@@ -110,9 +115,9 @@ def _incident(episodes: Sequence[Episode]) -> Incident:
     names = frozenset(episode.name for episode in episodes)
     end = max(episode.end for episode in episodes)
     over_by = max(episode.over_by for episode in episodes)
-    return Incident(
-        first.state, names, first.start, episodes[-1].start, end, _ending(first), first.reason, first.group_id, over_by
-    )
+    reasons = frozenset(episode.reason or "" for episode in episodes)
+    times = first.start, episodes[-1].start, end
+    return Incident(first.state, names, *times, _ending(first), first.kind, reasons, first.group_id, over_by)
 
 
 def ranges_of(history: History, incidents: Sequence[Incident], period_start: float) -> dict[str, Range]:
@@ -171,14 +176,27 @@ def _row_key(cluster: Cluster, incident: Incident, shown: Range) -> str:
         return f"{state} group {incident.group_id}"
     if state is State.FAILED and incident.end == inf and is_old and is_small:
         return "failed earlier"
-    if state is State.TROUBLE and not group:  # A row has one reason. A deploy gives it to one member after another.
-        return f"{state} reason {_digest((incident.reason, incident.end == inf))}"
+    if state is State.TROUBLE and not group:  # A deploy gives the same trouble to one member after another.
+        return f"{state} kind {_digest((incident.kind, incident.end == inf))}"
     # Members that flap have one row.
     return f"{state} members {_digest((sorted(incident.names), incident.group_id if state is State.TROUBLE else None))}"
 
 
 def _digest(value: object) -> str:
     return sha256(to_bytes(repr(value))).hexdigest()[:16]
+
+
+def row_reason(cluster: Cluster, row: Row) -> str | None:
+    """Return words that are true of all troubles in a row. Those of one member are not attributed to another."""
+    reasons = {reason for incident in row.incidents for reason in incident.reasons}
+    group = cluster.groups.get(row.incidents[-1].group_id or "")
+    if group and max(len(row.names), len(reasons)) > 1:
+        return group.reason
+    if len(reasons) == 1:
+        return reasons.pop() or None
+    columns = zip(*(reason.split(" ") for reason in reasons), strict=False)
+    shared = [words[0] for words in takewhile(lambda words: len(set(words)) == 1, columns)]
+    return " ".join([*shared, ELLIPSIS]) if shared else None
 
 
 def row_tag(cluster: Cluster, row: Row) -> SharedTag | None:

@@ -29,7 +29,8 @@ function nameButton(cluster, name, ...after) {
 }
 
 // Describes the buttons for `names`. Only `limit` are shown until the user asks for all.
-function nameList(cluster, names, id, limit) {
+// With `linesOf`, each name has a row, with the lines that this function returns for it.
+function nameList(cluster, names, id, limit, linesOf = null) {
   const isLong = names.length > limit + 1;
   const shown = isLong && !isExpanded(id) ? names.slice(0, limit) : names;
   return h(
@@ -37,8 +38,8 @@ function nameList(cluster, names, id, limit) {
     {class: "names"},
     h(
       "span",
-      {"data-list": true, role: "group", "aria-label": "Members"},
-      shown.map(name => nameButton(cluster, name)),
+      {class: linesOf ? "own" : null, "data-list": true, role: "group", "aria-label": "Members"},
+      shown.map(name => [nameButton(cluster, name), linesOf && h("div", {key: `lines ${name}`}, linesOf(name))]),
     ),
     isLong &&
       h(

@@ -7,7 +7,7 @@ from math import inf
 import pytest
 
 from gossipd.ctl.commands.web.cluster import Cluster, State
-from gossipd.ctl.commands.web.episodes import Ending, Episode
+from gossipd.ctl.commands.web.episodes import Ending, Episode, Kind
 from gossipd.ctl.commands.web.timeline import Range, incidents_of, ranges_of, row_tag, rows_of
 from tests.support.web_readings import NOW, change, history_of, member, reading, trouble
 
@@ -26,7 +26,18 @@ def letters(items):
 def test_an_incident_spans_its_episodes():
     parts = [("a", -90, -30, "why"), ("b", -70, -10, "other"), ("c", -60, -20, "other")]
     (one,) = incidents_of(episodes(*part, reason=reason, ending=Ending.OVER)[0] for *part, reason in parts)
-    assert one == ("failed", {"a", "b", "c"}, NOW - 90, NOW - 60, NOW - 10, "over", "why", None, NOW - 10)
+    assert one == (
+        "failed",
+        {"a", "b", "c"},
+        NOW - 90,
+        NOW - 60,
+        NOW - 10,
+        "over",
+        Kind(),
+        {"why", "other"},
+        None,
+        NOW - 10,
+    )
 
 
 @pytest.mark.parametrize(
@@ -39,7 +50,9 @@ def test_an_incident_spans_its_episodes():
         ({"end": 50}, {"end": 50, "ending": Ending.OVER}, False),
         ({"end": 0, "state": "left"}, {"end": 1, "state": "left", "ending": Ending.REMOVED}, True),
         ({"reason": "x"}, {"reason": "y"}, True),
-        ({"reason": "x", "state": "trouble"}, {"reason": "y", "state": "trouble"}, False),
+        ({"reason": "x", "state": "trouble"}, {"reason": "y", "state": "trouble"}, True),
+        ({"kind": Kind("check", "x")}, {"kind": Kind("check", "y")}, False),
+        ({"kind": Kind("check", "x", "warning")}, {"kind": Kind("check", "x", "critical")}, False),
         ({"group_id": "x"}, {"group_id": "y"}, False),
     ],
 )
@@ -157,10 +170,10 @@ def test_a_row_does_not_repeat_if_an_earlier_incident_has_only_some_of_the_membe
     assert not row.repeats
 
 
-def test_past_troubles_share_a_row_only_if_they_have_the_same_reason():
+def test_past_troubles_share_a_row_only_if_they_are_of_one_kind():
     parts = [("a", -900, "down"), ("a", -800, "drained"), ("a", -700, "down"), ("b", -600, "full"), ("c", -500, "full")]
-    found = rows(*(episodes(name, start, start + 8, "trouble", reason=reason) for name, start, reason in parts))
-    assert [([one.reason for one in row.incidents], row.repeats) for row in found] == [
+    found = rows(*(episodes(name, start, start + 8, "trouble", kind=Kind(cause)) for name, start, cause in parts))
+    assert [([one.kind.cause for one in row.incidents], row.repeats) for row in found] == [
         (["full", "full"], False),
         (["drained"], False),
         (["down", "down"], True),
