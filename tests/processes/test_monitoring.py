@@ -104,6 +104,7 @@ def test_prometheus_accepts_the_metrics_and_the_rules(plug_in, tmp_path):
             {instances("up"): "0x20", instances("down"): "2x20", 'gossipd_troubles{cause="outage"}': "1x20"},
             ["GossipdServiceOutage"],
         ),
+        ({f'gossipd_troubles{{cause="disk",instance="{name}"}}': "1x20" for name in "abc"}, ["GossipdTrouble"]),
         ({'gossipd_troubles{cause="check"}': "1x20"}, ["GossipdCheck"]),
         ({'gossipd_troubles{cause="alert"}': "1x20"}, ["GossipdAlertPath"]),
         ({"gossipd_members": "3x5"}, ["GossipdStopped"]),
