@@ -30,6 +30,7 @@ SEPARATE_MEMBERS_MAX = 5  # more members than this are folded even if their line
 JOURNAL_NAMES_MAX = 200  # the daemon records no more names than this in one entry of the journal
 RANGE_LINES_MAX = 8  # the lines that the members of one incident may take for each reason
 SERVICE_PHRASES_MAX = 8  # the changes of services that are listed below those members
+LOG_DELAY_S = 10  # a trouble that is logged later than this after its start says when it began
 _STOP_REASONS = {"daemon": "gossipd stops", "reboot": "the machine reboots", "poweroff": "the machine powers off"}
 
 
@@ -164,6 +165,8 @@ def journal_change(moment: float, fields: dict[str, Any]) -> Change:
         reason = _STOP_REASONS.get(str(fields.get("stop")), reason)
     elif kind == "trouble-over" and reason:
         reason = f"no longer reported: {reason}"
+    elif (began := journal.start_of(moment, fields)) < moment - LOG_DELAY_S:
+        reason += f"; began {strftime(journal.TIME_FORMAT, localtime(began))}"
     gist = reason if kind in ("member-update", "trouble", "trouble-over") else gist_of(reason)
     return Change(moment, kind, journal.member_names(fields), reason, gist, services)
 

@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from gossipd.base.text import rfc3339
 from gossipd.ctl import journal
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.since import period_options
@@ -120,6 +121,10 @@ def _describe_command(fields: dict[str, Any], hides_arguments: bool) -> str:
 def entry_json(moment: float, fields: dict[str, Any]) -> dict[str, object]:
     """Return the CHANGE of docs/json.md."""
     record = journal.change_json(moment, fields)
+    if ids := journal.values_of(fields, "trouble_id"):
+        record["ids"] = ids
+    if "age" in fields:
+        record["since"] = rfc3339(journal.start_of(moment, fields))
     if fields["event"] == COMMAND:
         record |= {key: fields.get(key) for key in ("id", "signer", "command", "result")}
     elif "service" in fields:

@@ -19,7 +19,7 @@ from gossipd.core.event_filters import parse_filters
 from gossipd.core.events import MEMBERS
 from gossipd.core.serf.messages import QueryMessage, UserEventMessage, encode_query, encode_user_event
 from gossipd.core.wire.messages import USER
-from gossipd.daemon.handlers.dispatch.alerter import AlertSources
+from gossipd.daemon.handlers.alerts.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult

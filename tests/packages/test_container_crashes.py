@@ -52,6 +52,7 @@ def test_a_bad_update_of_a_quadlet_alerts_and_ordinary_work_does_not(machines):
     web1.output(f"systemctl restart {' '.join(updated)}")
     alert = lb.wait("grep . /root/alerts", WITHIN_S + 30).splitlines()[0]
     assert alert.startswith("Trouble: always, slowly, web are unavailable; web1: "), alert
+    assert "web (web.service) is down" in lb.output("gossipctl status --json")
     assert "journalctl -eu web.service" in web1.output("gossipctl status --json")
     assert "no database" in web1.run("journalctl -eu web.service")
 

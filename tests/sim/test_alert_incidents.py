@@ -304,7 +304,7 @@ def test_a_relapse_that_a_member_has_missed_does_not_end_before_it_began():
     _, _, relapse, *later = mails_of(f"{first}; suspend c; wait 60; restore c; cut b; wait 400")
     (over,) = (mail for mail in later if mail["id"] == relapse["id"])
     assert "the all-clear waits for at least 5m without a failure" in relapse["text"]
-    assert "The trouble lasted at most " in over["text"] and "lasted 0s" not in over["text"]
+    assert "The incident lasted at most " in over["text"] and "lasted 0s" not in over["text"]
 
 
 def test_a_member_that_wakes_up_sends_no_all_clear_from_before_its_stall():
@@ -325,7 +325,7 @@ def test_the_end_of_an_outage_does_not_clear_an_instance_that_has_only_just_retu
 
 
 def test_news_follows_30_seconds_after_an_update_whose_sender_still_held_it():
-    starting = "updates; new a b c; service b; wait 60; new d; service d; wait 1; new e; wait 0.01; service a; wait 90"
+    starting = "updates; new a b c; service b; wait 60; new d; service d; wait 1; new e; wait 0.01; service a; wait 87"
     *_, back, news = fleet_after(f"{starting}; cut a; wait 35; start a; wait 120", seed=624541721).promises.mails
     assert ("instance", "d") in news.facts - back.facts and 30 <= news.at - back.at < 40
 

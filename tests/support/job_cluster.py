@@ -15,7 +15,7 @@ import trio
 from gossipd.core.commands import ForgetMany, Leave, SendEvent
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.snapshot_format import SnapshotParser
-from gossipd.daemon.handlers.dispatch.alerter import AlertSources
+from gossipd.daemon.handlers.alerts.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
 from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.rpc.jobs import job_records

@@ -17,7 +17,7 @@ from fnmatch import fnmatch
 import tomli_w
 
 from gossipd.core.alerting.member_index import FIRST_CHECK_S
-from gossipd.daemon.handlers.dispatch.alert_path import RETEST_MIN_S
+from gossipd.daemon.handlers.alerts.path import RETEST_MIN_S
 from tests.support.disks import small_disk
 from tests.support.netns import Network
 from tests.support.processes import ROOT, Lab, wait_until, wait_until_all_alive

@@ -33,6 +33,7 @@ class Reported(NamedTuple):
     reason: str
     unnamed: int = 0  # The number of further members.
     job_state: str = ""  # That of the trouble.
+    ids: tuple[str, ...] = ()  # Those of the troubles. They are not recorded.
 
     @property
     def services_down(self) -> tuple[str, ...]:
@@ -49,6 +50,7 @@ class Reported(NamedTuple):
             services=self.services[:NAMES_MAX],
             reason=self.reason[:REASON_MAX],
             unnamed=self.unnamed + len(self.members[NAMES_MAX:]),
+            ids=(),
         )
 
 

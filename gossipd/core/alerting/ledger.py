@@ -76,10 +76,15 @@ def merged_facts(*sources: Iterable[Fact]) -> tuple[Fact, ...]:
     return tuple(by_topic[topic] for topic in sorted(by_topic))
 
 
+def _precedence(copy: Incident) -> tuple[object, ...]:
+    """Return a sort key. A copy that has passed through version 0.5 may lack some faults."""
+    return copy.revision, not copy.facts, copy.version, len(copy.facts), copy.facts
+
+
 def _merge_copies(own: Incident, other: Incident) -> Incident:
     if own == other:
         return own
-    loser, winner = sorted((other, own), key=lambda one: (one.revision, not one.facts, one.version, one.facts))
+    loser, winner = sorted((other, own), key=_precedence)
     winner = replace(winner, claims=merged_claims(own.claims, other.claims))
     if not (winner.facts and loser.revision):
         return winner

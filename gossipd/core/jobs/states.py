@@ -1,6 +1,6 @@
 """Decides which state a job is in, from the job table and the member list. Every member does so itself.
 
-`judge` returns the first state that applies. The commands, the troubles and the alerts only look its verdict up.
+`judge` returns the first state that applies. The commands, the troubles and the alerts only look its judgement up.
 
 State      Condition                                                        Alert
 ---------  ---------------------------------------------------------------  ------
@@ -46,7 +46,7 @@ EXCUSE_MAX_S = 86400
 OUTPUT_COMMAND = command("journalctl -e -u gossipd -u gossipd-handlers")
 
 
-class Verdict(NamedTuple):
+class Judgement(NamedTuple):
     status: JobStatus
     member: str = ""  # These four describe the trouble, if the status is one.
     since: float = 0.0
@@ -112,7 +112,7 @@ class _Case:
         self._delay_s = state.due.late_s - state.due.excused_s if state.schedule.text and state.due.at else 0.0
         self.is_delayed = self._delay_s > self._grace_s
 
-    def no_member(self) -> Verdict | None:
+    def no_member(self) -> Judgement | None:
         node, name, now = self._node, self._name, self._now
         vacant_s = node.job_members.steady_s(name, now)
         if self.members or vacant_s < GRACE_S:
@@ -127,9 +127,9 @@ class _Case:
         reason = f"the job {name} has no {'reachable' if is_doubtful else 'live'} member"
         remedy = f"bring {last} back, or add the job to another member" if last else "add the job to a member"
         advice = advise(f"{remedy}; if the job is retired, run:", command(f"gossipctl reset-failed {name}"))
-        return Verdict(JobStatus.NO_MEMBER, last, now - vacant_s, reason, advice)
+        return Judgement(JobStatus.NO_MEMBER, last, now - vacant_s, reason, advice)
 
-    def no_result(self) -> Verdict | None:
+    def no_result(self) -> Judgement | None:
         since = lost_since(self._node, self.state, self._wall_time, self._now)
         if since is None:
             return None
@@ -137,12 +137,12 @@ class _Case:
         remedy = advise(f"unless it is still running on {member}, run:", self._run_command())
         return self._trouble(JobStatus.NO_RESULT, member, since, f"{LAST_RUN}{self._name} has no result", remedy)
 
-    def failed(self) -> Verdict | None:
+    def failed(self) -> Judgement | None:
         if not self.state.has_failed:
             return None
         failure = self.state.failure
         status = JobStatus.NO_RESULT if failure.failure == NO_RESULT else JobStatus.FAILED
-        since = self._now - max(self._wall_time - time_of(failure, self._wall_time), 0.0)
+        since = self._now - self.state.failing_s(self._wall_time)
         reason = f"{LAST_RUN}{self._name} {failure.failure}"
         again = advise("to run it again, run:", self._run_command())
         owed = owed_labels(self.state)
@@ -152,7 +152,7 @@ class _Case:
         remedy = advise(*self._output_advice(failure.member), *again)
         return self._trouble(status, failure.member, since, reason, remedy)._replace(payloads=owed)
 
-    def missed(self) -> Verdict | None:
+    def missed(self) -> Judgement | None:
         node = self._node
         if not (self.is_delayed and self.members) or node.job_members.steady_s(self._name, self._now) < self._grace_s:
             return None
@@ -161,7 +161,7 @@ class _Case:
         remedy = advise(f"check that {member} has its schedule and an idle script, and there, run:", OUTPUT_COMMAND)
         return self._late(JobStatus.MISSED, member, self._now - self._delay_s, reason, remedy)
 
-    def overdue(self) -> Verdict | None:
+    def overdue(self) -> Judgement | None:
         state = self.state
         if not state.is_overdue:
             return None
@@ -174,23 +174,23 @@ class _Case:
             member = self.members[0]
         return self._late(JobStatus.OVERDUE, member, since, reason, remedy)
 
-    def rest(self) -> Verdict:
+    def rest(self) -> Judgement:
         state = self.state
         if state.is_open:
-            return Verdict(JobStatus.RUNNING if self.running_on else JobStatus.UNKNOWN)
+            return Judgement(JobStatus.RUNNING if self.running_on else JobStatus.UNKNOWN)
         if state.was_dismissed:
-            return Verdict(JobStatus.DISMISSED)
-        return Verdict(JobStatus.SUCCEEDED if state.success.order else JobStatus.NOT_RUN)
+            return Judgement(JobStatus.DISMISSED)
+        return Judgement(JobStatus.SUCCEEDED if state.success.order else JobStatus.NOT_RUN)
 
-    def _late(self, status: JobStatus, member: str, since: float, reason: str, remedy: Advice) -> Verdict:
+    def _late(self, status: JobStatus, member: str, since: float, reason: str, remedy: Advice) -> Judgement:
         if self.running_on:
             reason += f"; a run is still in progress on {member}"
             remedy = advise("wait for that run, or allow more time for such runs", *self._output_advice(member))
         return self._trouble(status, member, since, reason, remedy)
 
-    def _trouble(self, status: JobStatus, member: str, since: float, reason: str, remedy: Advice) -> Verdict:
+    def _trouble(self, status: JobStatus, member: str, since: float, reason: str, remedy: Advice) -> Judgement:
         advice = advise(*remedy, "to dismiss this, run:", command(f"gossipctl reset-failed {self._name}"))
-        return Verdict(status, member, since, reason, advice)
+        return Judgement(status, member, since, reason, advice)
 
     def _output_advice(self, name: str) -> Advice:
         member = member_or_departed(self._node, name)
@@ -201,15 +201,15 @@ class _Case:
         return command(f"gossipctl jobs run {self._name}")
 
 
-def judge(node: Node, name: str, wall_time: float, now: float) -> Verdict:
+def judge(node: Node, name: str, wall_time: float, now: float) -> Judgement:
     """Return the state of a job. A trouble lasts while the next run is in progress."""
     case = _Case(node, name, wall_time, now)
     if not case.state.setup.is_active:
-        return Verdict(JobStatus.NOT_RUN, is_settled=True)
-    verdict = case.no_member() or case.no_result() or case.failed() or case.missed() or case.overdue() or case.rest()
-    is_settled = verdict.status not in (*TROUBLED, JobStatus.UNKNOWN) and bool(case.members) and not case.is_delayed
+        return Judgement(JobStatus.NOT_RUN, is_settled=True)
+    judgement = case.no_member() or case.no_result() or case.failed() or case.missed() or case.overdue() or case.rest()
+    is_settled = judgement.status not in (*TROUBLED, JobStatus.UNKNOWN) and bool(case.members) and not case.is_delayed
     is_late = case.is_delayed or case.state.is_overdue
-    return verdict._replace(running_on=case.running_on, is_late=is_late, is_settled=is_settled)
+    return judgement._replace(running_on=case.running_on, is_late=is_late, is_settled=is_settled)
 
 
 def with_job_troubles(node: Node, troubles: Iterable[Trouble], wall_time: float, now: float) -> list[Trouble]:

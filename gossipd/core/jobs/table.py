@@ -124,6 +124,11 @@ class Payloads(NamedTuple):
     owed: str = ""  # The labels of the earlier payloads that keep the job failed.
 
 
+class Streak(NamedTuple):
+    order: int = 0  # That of a failure which has followed others without a success.
+    failing_s: int = 0  # The time from the first of those to this one.
+
+
 class JobState(NamedTuple):
     """The state of a job, or a change of it, which leaves the other parts at their defaults."""
 
@@ -136,6 +141,12 @@ class JobState(NamedTuple):
     schedule: Schedule = Schedule()
     due: Due = Due()
     payloads: Payloads = Payloads()
+    streak: Streak = Streak()
+
+    def failing_s(self, wall_time: float) -> float:
+        """Return the time since the first failure in a row, or 0 if the job has not failed."""
+        earlier_s = self.streak.failing_s if self.streak.order == self.failure.order else 0
+        return max(wall_time - time_of(self.failure, wall_time), 0.0) + earlier_s if self.has_failed else 0.0
 
     @property
     def is_open(self) -> bool:

@@ -14,7 +14,7 @@ from collections.abc import Container, Iterator, Sequence
 from typing import NamedTuple
 
 from gossipd.core.serf.tags import decode_services, decode_tags
-from gossipd.model.services.tags import RESOLVED_PREFIX, Announcement
+from gossipd.model.services.tags import RESOLVED_PREFIX, RUN_BY_PREFIX, Announcement
 
 _ITEM = re.compile(r"(\??)([\w.-]+)((?:/\d+)+)", re.ASCII)
 
@@ -57,8 +57,8 @@ def host_name_of(meta: bytes, instance_id: str) -> str:
 
 
 def instance_label(meta: bytes, instance_id: str) -> str:
-    """Return how a trouble calls a member's instance: by its ID and, if it has one, its host name."""
-    name = host_name_of(meta, instance_id)
+    """Return how a trouble calls a member's instance: by its ID and, if that is known, its host name or its unit."""
+    name = host_name_of(meta, instance_id) or decode_tags(meta).get(RUN_BY_PREFIX + instance_id)
     return f"{instance_id} ({name})" if name else instance_id
 
 

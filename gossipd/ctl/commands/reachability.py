@@ -57,7 +57,7 @@ def _test_member(arguments: Arguments, name: str) -> int:
             "ok": is_ok,
             "tests": [{"test": test.test, "result": _result(test), "observed": test.observed} for test in path.tests],
             "seen_from": path.seen_from or None,
-            "troubles": [trouble_json(trouble) for trouble in by_importance(troubles)],
+            "troubles": [trouble_json(trouble, health.node) for trouble in by_importance(troubles)],
         },
         _path_text(path) + _troubles_text(troubles),
     )

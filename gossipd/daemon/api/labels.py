@@ -95,7 +95,7 @@ def poll_missing(engine: Engine, labels: LabelStore, view: ApiView) -> None:
     reasons = {name: why for name, why in labels.failures() if any(one.used for one in by_node.get(name, {}).values())}
     if names := sorted(reasons):
         reason = f"the API lacks the current labels of {first_few(names)}: {reasons[names[0]]}"
-        fault = Fault(TroubleCause.SUBSYSTEM, reason, details_advice(names[0]))
+        fault = Fault(TroubleCause.SUBSYSTEM, "labels", reason, details_advice(names[0]))
         engine.faults.report(labels, fault, after_s=MISSING_GRACE_S)
     else:
         engine.faults.clear(labels)

@@ -16,6 +16,7 @@ from gossipd.daemon.log.fields import journal_fields
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.model.health import history
+from gossipd.model.health.identity import trouble_id
 from gossipd.model.health.silences import Silence, scope_text
 from gossipd.model.health.troubles import Trouble, first_few
 from gossipd.model.services.tags import STARTING, ServiceState
@@ -35,7 +36,7 @@ class HistoryLog:
         self._engine = engine
         self._catalog = catalog
         self._services = services
-        self._outages: dict[str, float] = {}  # When each was logged, by service.
+        self._outages: dict[str, float] = {}  # When each began, by service.
         self._earlier_outages = _outages_in(restored) if restored else set()  # Their start is not known here.
         self._silences = self._active_silences()
         engine.node.host.shared_log.listeners.append(_log_entry)
@@ -90,13 +91,15 @@ class HistoryLog:
             since = self._outages.pop(service, now)
             duration = "" if service in self._earlier_outages else f", after {format_duration(now - since)}"
             self._earlier_outages.discard(service)
-            _log(history.OUTAGE_OVER, serving[:NAMES_MAX], text + duration, GOSSIPD_SERVICE=service)
+            fields = {"GOSSIPD_SERVICE": service, "GOSSIPD_TROUBLE_ID": trouble_id("", history.OUTAGE, service)}
+            _log(history.OUTAGE_OVER, serving[:NAMES_MAX], text + duration, logging.INFO, **fields)
         for service, trouble in (outages or {}).items():
             if service not in self._outages and len(self._outages) < OUTAGES_MAX and not self._is_starting(service):
-                self._outages[service] = now
+                self._outages[service] = trouble.since if len(trouble.services) == 1 else now
                 text = self._describe_outage(service, trouble)
                 fields = {
                     "GOSSIPD_SERVICE": service,
+                    "GOSSIPD_TROUBLE_ID": trouble_id("", history.OUTAGE, service),
                     "GOSSIPD_CONTINUED": "yes" if service in self._earlier_outages else "",
                 }
                 level = logging.INFO if trouble.is_planned else logging.WARNING

@@ -44,6 +44,11 @@ class TroubleLog:
         member = self._node.member(case.member)
         if member is None:
             return not traits.is_local_fault
+        hints, cause = self._node.diagnosis.hints, case.trouble.cause
+        if not case.trouble.verdicts and any(
+            hints.may_lack(case.member, cause, one, now) for one in case.trouble.subjects
+        ):
+            return False
         return member.status == "alive" and member.state == ALIVE and now >= member.since + SETTLE_S
 
 

@@ -33,10 +33,10 @@ ERRORS = (NoticeKind.BAD_REQUEST, NoticeKind.TOO_MUCH_BEFORE_AUTH, NoticeKind.IN
 _ADVICE = advise("to see which process it is, run:", command("journalctl -eu gossipd"))
 FAULTS = {
     NoticeKind.EVENTS_DROPPED: Fault(
-        TroubleCause.RESOURCES, "an RPC client reads too slowly and misses events", _ADVICE
+        TroubleCause.RESOURCES, "slow client", "an RPC client reads too slowly and misses events", _ADVICE
     ),
     NoticeKind.TOO_MANY_CLIENTS: Fault(
-        TroubleCause.RESOURCES, "RPC clients are refused, as too many are connected", _ADVICE
+        TroubleCause.RESOURCES, "too many clients", "RPC clients are refused, as too many are connected", _ADVICE
     ),
 }
 """The kinds that are also troubles of this machine, because a program that relies on the daemon misses something."""

@@ -48,7 +48,7 @@ def unresolved_fault(failures: Sequence[Unresolved]) -> Fault:
     reasons = [f"{lists[0]}, so {outcomes}: {errors}", f"{lists[0]}: {errors}", *lists]
     reason = next((one for one in reasons if len(one.encode()) <= REASON_BYTES_MAX), reasons[-1])
     advice = advise("run:", command(f"getent ahosts {' '.join(names)}"))
-    return Fault(TroubleCause.CHECK, reason, advice, _services(failures))
+    return Fault(TroubleCause.CHECK, "unresolved names", reason, advice, _services(failures))
 
 
 def disputed_fault(disputes: Sequence[Disputed]) -> Fault:
@@ -58,7 +58,7 @@ def disputed_fault(disputes: Sequence[Disputed]) -> Fault:
         "clients get the addresses of both; to find an outdated cache or /etc/hosts, on both, run:",
         command(f"getent ahosts {' '.join(names)}"),
     )
-    return Fault(TroubleCause.CHECK, reason, advice, _services(disputes))
+    return Fault(TroubleCause.CHECK, "disputed names", reason, advice, _services(disputes))
 
 
 def room_fault(without_room: Sequence[tuple[str, str]]) -> Fault:
@@ -66,7 +66,7 @@ def room_fault(without_room: Sequence[tuple[str, str]]) -> Fault:
     labels = first_few([f"{service} ({name})" for service, name in without_room])
     reason = f"cannot announce {labels}: this node's tags have no room for the address"
     advice = advise("shorten names, or remove services or tags; see:", command("man gossipd-limits"))
-    return Fault(TroubleCause.CHECK, reason, advice, tuple(dict.fromkeys(service for service, _ in without_room)))
+    return Fault(TroubleCause.CHECK, "no room", reason, advice, tuple(dict(without_room)))
 
 
 def _services(names: Sequence[Unresolved | Disputed]) -> tuple[str, ...]:

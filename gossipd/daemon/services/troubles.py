@@ -37,7 +37,7 @@ class ServiceTroubles:
         self._event_times: dict[str, float] = {}  # By member, for the events since the troubles were last read.
         self._outage_since: dict[str, float] = {}  # By service, for those of which no instance is up.
         self._served: set[str] = set()  # The services that are not up everywhere, and that this process has seen up.
-        self._all_drained: set[str] = set()  # The services whose outage is the trouble of their drained instances.
+        self._all_drained: dict[str, float] = {}  # Since when each outage has had only drained instances.
         self._recurrence = Recurrence(AFTER_S)
         engine.add_listener(self._note_event)
         engine.node.host.watch_members(self._note_change)
@@ -48,6 +48,7 @@ class ServiceTroubles:
             self._inputs = None
             self._since = {}
             self._outage_since = {}
+            self._all_drained = {}
             self._served = set()
             self._event_times = {}
             return []
@@ -118,7 +119,9 @@ class ServiceTroubles:
         self._served = {name for name in catalog.names_not_all_up() if catalog.up(name) or name in self._served}
         troubled = catalog.troubled(self._engine.node.name)
         self._all_drained = {
-            name for name in self._outage_since if all(one.state is ServiceState.DRAINED for one in troubled[name])
+            name: self._all_drained.get(name, latest_event)
+            for name in self._outage_since
+            if all(one.state is ServiceState.DRAINED for one in troubled[name])
         }
 
     def _start_of_outage(self, catalog: Catalog[Member], service: str, noticed_at: float) -> float:
@@ -131,9 +134,9 @@ class ServiceTroubles:
 
     def _start_of(self, similar: SimilarInstances[Member]) -> float:
         """Return when the trouble with some instances began. An outage began only when the last instance was lost."""
-        is_outage = similar.state is not ServiceState.DRAINED or similar.service in self._all_drained
-        if is_outage and similar.service in self._outage_since:
-            return self._outage_since[similar.service]
+        outages = self._all_drained if similar.state is ServiceState.DRAINED else self._outage_since
+        if similar.service in outages:
+            return outages[similar.service]
         return min(self._starts_of(similar).values())
 
     def _starts_of(self, similar: SimilarInstances[Member]) -> dict[str, float]:

@@ -29,11 +29,13 @@ SUFFIX = ".running"  # The file's path is that of the snapshot, with this suffix
 RESTARTS_MIN = 2  # This many unexpected restarts within RECURRENCE_WINDOW_S are a crash loop.
 CRASH_LOOP = Fault(
     TroubleCause.FLAPPING,
+    "",  # This is the same trouble that other members find.
     "gossipd keeps ending unexpectedly and being restarted",
     advise("to find out what ends it, run:", command("journalctl -eu gossipd; journalctl -ek")),
 )
 RESET_LOOP = Fault(
     TroubleCause.FLAPPING,
+    "",
     "the machine keeps losing power or being reset",
     advise("check its power supply, hypervisor and kernel; run:", command("journalctl -e -b -1")),
 )

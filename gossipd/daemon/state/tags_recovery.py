@@ -95,4 +95,4 @@ def recover_tags(
         return tags, None
     else:
         advice = advise("any change of a tag rewrites the file; to see them, run:", command("gossipctl tags list"))
-    return tags, Fault(TroubleCause.DISK, f"{path} {damage}: {outcome}", advice)
+    return tags, Fault(TroubleCause.DISK, f"{path} damaged", f"{path} {damage}: {outcome}", advice)

@@ -37,6 +37,7 @@ class CheckState(StrEnum):
 
 FAILING = (CheckState.WARNING, CheckState.CRITICAL, CheckState.UNKNOWN)
 RESULTS = (CheckState.NOT_RUN, CheckState.OK, *FAILING)
+_FAILING_WORDS: dict[str, str] = {CheckState.WARNING: "warns", CheckState.CRITICAL: "is critical"}
 
 
 class CheckReport(NamedTuple):
@@ -54,6 +55,13 @@ class CheckReport(NamedTuple):
 def describe_check(name: str) -> str:
     """Return "check disks" or "the certificate of web"."""
     return f"the certificate of {name.removeprefix(CERTIFICATE)}" if name.startswith(CERTIFICATE) else f"check {name}"
+
+
+def describe_failing(name: str, state: str) -> str:
+    """Return "check disks warns" or the like."""
+    if name.startswith(CERTIFICATE):
+        return f"{describe_check(name)} {'urgently needs' if state == CheckState.CRITICAL else 'needs'} renewal"
+    return f"{describe_check(name)} {_FAILING_WORDS.get(state, 'fails')}"
 
 
 def silence_alias(name: str) -> str:

@@ -8,7 +8,7 @@ DB_REFUSES = "Trouble: db is unavailable; c: db is down: connection refused; no 
 C_IS_DOWN = "Trouble: db is unavailable; c: its machine or its network is down"
 C_IS_DOWN_TOO = "Trouble: db is still unavailable; c: its machine or its network is down"
 A_REFUSES = "Trouble: a: web is down: connection refused"
-DB_IS_BACK = "All clear: db is available; *; it lasted *"
+DB_IS_BACK = "All clear: db is available; *; * lasted *"
 
 
 def mails_of(history, seed=1):

@@ -24,6 +24,8 @@ class Machine:
     is_listed: bool = True  # Only a service that is not healthy is removed from its list.
     is_dismissed: bool = False  # While its service is not listed, it announces the retirement.
     service_failures: int = 0
+    faults: dict[str, float] = field(default_factory=dict)  # When each of its handlers began to fail.
+    check: str = ""  # Or "warning" or "critical".
     changed_at: float = -inf  # When its tags or its service last changed.
     status: str = "alive"  # Or "failed" or "left".
     stop: str = ""  # While it has left, this may be "daemon", "reboot" or "poweroff".
@@ -69,6 +71,12 @@ class Machine:
     @property
     def serves(self) -> bool:
         return self.is_up and bool(self.working_ports) and not self.is_drained
+
+    @property
+    def own_troubles(self) -> set[str]:
+        """The kinds of what it finds wrong with itself. A critical check is two of them."""
+        checks = {"warning": ["check"], "critical": ["check", "critical"]}.get(self.check, [])
+        return {*(f"fault {subject}" for subject in self.faults), *checks}
 
     @property
     def working_ports(self) -> set[int]:

@@ -9,6 +9,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 from datetime import datetime
+from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
@@ -42,6 +43,9 @@ _REASONS = {
     r"connection refused": "refusing",
     rf"{_INSTANCE} is down|instances of \w+ are down": "not serving",
     r"is drained": "drained",
+    **{f"handler {subject} fails": f"fault {subject}" for subject in "xyz"},
+    r"check disk warns": "warning",
+    r"check disk is critical": "critical",
 }
 """The same for the reason that follows the names of members."""
 
@@ -77,6 +81,23 @@ def statements(document: dict, sent_at: float) -> Iterator[Statement]:
         if span := re.search(rf"The outage of (\w+) lasted (?:(\d+)m)?(?:(\d+)s)?, until {_TIME}", line):
             yield Statement(("outage", span[1]), _unix_time(span) - 60 * int(span[2] or 0) - int(span[3] or 0), line)
         previous = line
+
+
+def beginnings(document: dict) -> Iterator[Statement]:
+    """Yield the beginnings that a message states, in its text or by a duration in its summary."""
+    for title, line in pairwise(document["text"].splitlines()):
+        if began := re.match(rf" +began {_TIME}", line):
+            found = [*_beginnings(title, _unix_time(began), f"{title} {line.strip()}")]
+            # What fails again and again dates from the first time, and in any state.
+            for one in found[:1] if " (was: " not in title else ():
+                is_check = one.condition[0] in ("warning", "critical") and "keeps happening" in title
+                coarse = "check" if is_check else "failing" if one.condition[0] == "not serving" else "refusing"
+                yield one._replace(alternative=(coarse, one.condition[1]))
+    lasted = re.search(r"(web|db) is available.* lasted (?:(\d+)m)?(?:(\d+)s)?$", document["summary"])
+    # `ended` is that of the whole incident, of which an update may have told a later end.
+    if lasted and f"The incident lasted {lasted[0].rpartition(' ')[2]}," in document["text"]:
+        at = datetime.fromisoformat(document["ended"]).timestamp() - 60 * int(lasted[2] or 0) - int(lasted[3] or 0)
+        yield Statement(("outage", lasted[1]), at, document["summary"])
 
 
 def _conditions(line: str) -> Iterator[tuple[str, str]]:
@@ -119,6 +140,9 @@ def conditions_of(machines: list[Machine], silent: set[str]) -> Iterator[tuple[s
             "not serving": not (one.serves and one.is_healthy),
             "refusing": not one.is_healthy,
             "drained": one.is_drained,
+            "failing": one.is_up and one.is_listed and not one.is_healthy and not one.is_drained,
+            "warning": one.check == "warning",
+            **dict.fromkeys(one.own_troubles, True),
         }
         yield from ((kind, one.name) for kind in holds if holds[kind])
     for service in SERVICES:
@@ -138,6 +162,9 @@ class Timeline:
         for condition in self._current - conditions:
             self._periods[condition][-1][1] = now
         self._current = conditions
+
+    def has_begun(self, condition: tuple[str, str], start: float, end: float) -> bool:
+        return any(start <= began <= end for began, _ in self._periods[condition])
 
     def has_held(self, condition: tuple[str, str], start: float, end: float) -> bool:
         return any(began <= end and ended >= start for began, ended in self._periods[condition])

@@ -7,8 +7,10 @@ from datetime import datetime
 
 import pytest
 
+from gossipd.base.text import rfc3339
 from gossipd.ctl.cli.arguments import parse
 from gossipd.ctl.event_lines import change_line
+from gossipd.ctl.history import entry_json
 from gossipd.ctl.journal import change_json, daemon_match, may_read_system_journal, read_events
 from gossipd.ctl.main import main
 from gossipd.ctl.since import future_warning, with_date
@@ -110,3 +112,11 @@ def test_output_that_is_not_json_is_reported(machine, capsys, tmp_path):
     machine.install("journalctl", "nonsense")
     assert main(["--rpc-socket", str(tmp_path), "events", "--since", "1h"]) == 1
     assert "journalctl is not JSON" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("age", "ending"), [("10", ""), ("120", "; began Nov 14 09:06:07"), ("-5", "")])
+def test_a_trouble_that_is_logged_late_says_when_it_began(age, ending):
+    fields = {"event": "trouble", "member": "ann", "reason": "why", "age": age, "trouble_id": "/job/backup"}
+    assert change_line(MORNING, fields) == f"Nov 14 09:08:07  trouble        ann  why{ending}\n"
+    record = entry_json(MORNING, fields)
+    assert (record["ids"], record["since"]) == (["/job/backup"], rfc3339(MORNING - max(int(age), 0)))

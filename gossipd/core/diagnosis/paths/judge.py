@@ -16,7 +16,7 @@ from gossipd.core.addresses import Address, format_address
 from gossipd.core.diagnosis.evidence.signs import SIGN_KEPT_S, Sign
 from gossipd.core.diagnosis.paths import loss
 from gossipd.core.diagnosis.paths.messages import ClockReading
-from gossipd.core.diagnosis.paths.path import Path, Result, Symptom, Test, Trial, Trials, Verdict
+from gossipd.core.diagnosis.paths.path import Grade, Path, Result, Symptom, Test, Trial, Trials
 from gossipd.core.diagnosis.rules import wording
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.config import SwimConfig
@@ -86,20 +86,20 @@ class Judge:
     def allow_for_load(self, result: Result) -> Result:
         """Return `result`, unless it blames the network for timeouts while either end is short of CPU."""
         path = self.path
-        if result.outcome is not Verdict.FAILED or not traits_of(result.cause).may_be_load:
+        if result.outcome is not Grade.FAILED or not traits_of(result.cause).may_be_load:
             return result
         failures = {trial.failure.kind for trial in path.connections.unanswered() if trial.failure}
         if max(path.refused_at, path.send_error_at) >= self.since or FailureKind.REFUSED in failures:
             return result
         if self.is_short_of_cpu:
-            return Result(result.test, Verdict.OPEN, wording.UNDECIDED, TroubleCause.OWN_OVERLOAD)
+            return Result(result.test, Grade.OPEN, wording.UNDECIDED, TroubleCause.OWN_OVERLOAD)
         # The member's kernel accepts connections, however slow its daemon is.
         if not failures.isdisjoint(_CONNECT_FAILURES):
             return result
         if self.is_member_short_of_cpu or self._is_exhausted_by_tests(result.cause):
             test = Test.PING if result.test is Test.PING else Test.DELAY
             observed = wording.SHORT_OF_CPU if self.is_member_short_of_cpu else wording.OVERLOADED
-            return Result(test, Verdict.FAILED, observed, TroubleCause.OVERLOAD, result.since)
+            return Result(test, Grade.FAILED, observed, TroubleCause.OVERLOAD, result.since)
         return result
 
     def _is_exhausted_by_tests(self, cause: TroubleCause) -> bool:
@@ -134,10 +134,10 @@ class Judge:
         path = self.path
         lost = path.pings.failures(self.now - self.wait_s)
         if len(lost) < SILENT_PINGS and path.pings.passed_since(self.since):
-            return Result(Test.PING, Verdict.PASSED, wording.ACKNOWLEDGED)
+            return Result(Test.PING, Grade.PASSED, wording.ACKNOWLEDGED)
         if len(lost) >= SILENT_PINGS and lost[-1].sent >= self.since and (finding := self._explain_silence(lost)):
             return finding._replace(since=lost[0].sent)
-        return Result(Test.PING, Verdict.OPEN, wording.NO_ACK_YET)
+        return Result(Test.PING, Grade.OPEN, wording.NO_ACK_YET)
 
     def _explain_silence(self, lost: list[Trial]) -> Result | None:
         """Return why the pings `lost` got no ack, and what was observed, or None if more trials are needed."""
@@ -219,63 +219,63 @@ class Judge:
         losses = self.losses
         if losses.has_failed and losses.fresh_lost and self.path.pings.passed_since(self.since):
             observed = wording.LOSS.format(share=losses.lost / losses.sent, lost=losses.lost, sent=losses.sent)
-            return Result(Test.LOSS, Verdict.FAILED, observed, TroubleCause.LOSS, losses.since)
+            return Result(Test.LOSS, Grade.FAILED, observed, TroubleCause.LOSS, losses.since)
         observed = wording.SOME_LOST.format(lost=losses.fresh_lost, sent=losses.fresh_sent)
         if losses.has_failed or losses.fresh_evidence > loss.evidence_of_acks(self.acks_needed):
             cause = TroubleCause.LOSS if losses.evidence >= LOSSY_EVIDENCE else TroubleCause.UNKNOWN
-            return Result(Test.LOSS, Verdict.OPEN, observed, cause)
+            return Result(Test.LOSS, Grade.OPEN, observed, cause)
         is_control = losses.fresh_evidence <= loss.evidence_of_acks(CONTROL_ACKS)
-        return Result(Test.LOSS, Verdict.PASSED, observed, is_control=is_control)
+        return Result(Test.LOSS, Grade.PASSED, observed, is_control=is_control)
 
     def _delay(self) -> Result:
         path = self.path
         timeout_s = self.config.probe_timeout_s
         trips = list(path.round_trips)
         if not trips or trips[-1].ended < self.since:
-            return Result(Test.DELAY, Verdict.OPEN, wording.NO_ACK_YET)
+            return Result(Test.DELAY, Grade.OPEN, wording.NO_ACK_YET)
         report = path.report_since(self.since)
         if report and report.is_stalling:
-            return Result(Test.DELAY, Verdict.FAILED, wording.STALLING, TroubleCause.OVERLOAD, path.report_at)
+            return Result(Test.DELAY, Grade.FAILED, wording.STALLING, TroubleCause.OVERLOAD, path.report_at)
         late: list[Trial] = []
         while trips and trips[-1].rtt_s > timeout_s:
             late.insert(0, trips.pop())
         rtt = _milliseconds(_median([trial.rtt_s for trial in late or trips]))
         observed = wording.ROUND_TRIP.format(rtt=rtt)
         if not late:
-            return Result(Test.DELAY, Verdict.PASSED, observed)
+            return Result(Test.DELAY, Grade.PASSED, observed)
         if len(late) < LATE_ACKS or _may_be_one_stall(late, timeout_s):
-            return Result(Test.DELAY, Verdict.OPEN, observed)
+            return Result(Test.DELAY, Grade.OPEN, observed)
         observed = wording.SLOW.format(rtt=rtt, timeout=_milliseconds(timeout_s))
-        return Result(Test.DELAY, Verdict.FAILED, observed, TroubleCause.SLOW, late[0].sent)
+        return Result(Test.DELAY, Grade.FAILED, observed, TroubleCause.SLOW, late[0].sent)
 
     def _size(self) -> Result:
         size = self.config.packet_bytes - PADDED_BELOW_BYTES
         if self.path.padded.passed_since(self.since):
             # Only a member that sends reports pads its acks, and thus tests both directions.
             observed = wording.LARGE_PACKETS_ARRIVE.format(size=size)
-            return Result(Test.SIZE, Verdict.PASSED, observed, is_control=self.path.report is not None)
+            return Result(Test.SIZE, Grade.PASSED, observed, is_control=self.path.report is not None)
         lost = self._confirmed_failures(self.path.padded, LOST_PACKETS, self.wait_s)
         if not lost:
-            return Result(Test.SIZE, Verdict.OPEN, wording.NO_LARGE_ACK_YET)
+            return Result(Test.SIZE, Grade.OPEN, wording.NO_LARGE_ACK_YET)
         observed = wording.LARGE_PACKETS_LOST.format(size=size)
-        return Result(Test.SIZE, Verdict.FAILED, observed, TroubleCause.PACKET_SIZE, lost[0].sent)
+        return Result(Test.SIZE, Grade.FAILED, observed, TroubleCause.PACKET_SIZE, lost[0].sent)
 
     def _tcp(self) -> Result:
         connections = self.path.connections
         if not self.config.tcp_pings:
-            return Result(Test.TCP, Verdict.SKIPPED, wording.SKIPPED_NO_TCP_PINGS)
+            return Result(Test.TCP, Grade.SKIPPED, wording.SKIPPED_NO_TCP_PINGS)
         if connections.passed_since(self.since):
-            return Result(Test.TCP, Verdict.PASSED, wording.ACKNOWLEDGED)
+            return Result(Test.TCP, Grade.PASSED, wording.ACKNOWLEDGED)
         failed = self._confirmed_failures(connections, FAILED_CONNECTIONS, wait_s=float("inf"))
         if not failed:
             failure = next((trial.failure for trial in reversed(connections.unanswered()) if trial.failure), None)
-            return Result(Test.TCP, Verdict.OPEN, Reason(describe(failure)) if failure else wording.NO_REPLY_YET)
+            return Result(Test.TCP, Grade.OPEN, Reason(describe(failure)) if failure else wording.NO_REPLY_YET)
         failure = failed[-1].failure
         if failure is not None and failure.kind not in _CONNECT_FAILURES:
             observed = wording.TCP_UNSERVED.format(failure=describe(failure))
-            return Result(Test.TCP, Verdict.FAILED, observed, TroubleCause.TCP, failed[0].sent, Symptom.UNSERVED)
+            return Result(Test.TCP, Grade.FAILED, observed, TroubleCause.TCP, failed[0].sent, Symptom.UNSERVED)
         observed = wording.TCP_BLOCKED.format(failure=describe(failure))
-        return Result(Test.TCP, Verdict.FAILED, observed, TroubleCause.TCP, failed[0].sent)
+        return Result(Test.TCP, Grade.FAILED, observed, TroubleCause.TCP, failed[0].sent)
 
     def _confirmed_failures(self, trials: Trials, needed: int, wait_s: float) -> list[Trial]:
         """Return the latest failures in a row if there are enough, and the member was acknowledging pings meanwhile."""
@@ -296,16 +296,16 @@ class Judge:
         path = self.path
         if path.report is None:
             if path.could_report_since(self.since):
-                return Result(Test.LISTED, Verdict.SKIPPED, wording.SKIPPED_NO_REPORTS)
-            return Result(Test.LISTED, Verdict.OPEN, wording.NO_REPORT_YET)
+                return Result(Test.LISTED, Grade.SKIPPED, wording.SKIPPED_NO_REPORTS)
+            return Result(Test.LISTED, Grade.OPEN, wording.NO_REPORT_YET)
         if path.listings.passed_since(self.since):
-            return Result(Test.LISTED, Verdict.PASSED, wording.LISTED.format(own=self._own))
+            return Result(Test.LISTED, Grade.PASSED, wording.LISTED.format(own=self._own))
         listed_at = path.report.listed_at
         template = wording.LISTED_ELSEWHERE if listed_at else wording.NOT_LISTED
         observed = template.format(listed=listed_at, own=self._own)
         reports = path.listings.unanswered()
         if len(reports) < UNLISTED_REPORTS or reports[-1].sent < self.since or self.is_new_member:
-            return Result(Test.LISTED, Verdict.OPEN, observed)
+            return Result(Test.LISTED, Grade.OPEN, observed)
         return self._failure_of_own_address(Test.LISTED, TroubleCause.UNLISTED, observed, reports[0].sent)
 
     def _lists_elsewhere(self) -> bool:
@@ -315,43 +315,43 @@ class Judge:
 
     def _incoming_udp(self) -> Result:
         if self._lists_elsewhere():
-            return Result(Test.INCOMING_UDP, Verdict.SKIPPED, wording.SKIPPED_OTHER_ADDRESS)
+            return Result(Test.INCOMING_UDP, Grade.SKIPPED, wording.SKIPPED_OTHER_ADDRESS)
         if self.path.incoming_udp.passed_since(self.since):
-            return Result(Test.INCOMING_UDP, Verdict.PASSED, wording.PINGS_ARRIVE.format(own=self._own))
+            return Result(Test.INCOMING_UDP, Grade.PASSED, wording.PINGS_ARRIVE.format(own=self._own))
         lost = self._confirmed_failures(self.path.incoming_udp, LOST_PACKETS, self.wait_s)
         if not lost or self.is_new_member:
-            return Result(Test.INCOMING_UDP, Verdict.OPEN, wording.NO_PING_YET)
+            return Result(Test.INCOMING_UDP, Grade.OPEN, wording.NO_PING_YET)
         observed = wording.NO_INCOMING_UDP.format(own=self._own)
         return self._failure_of_own_address(Test.INCOMING_UDP, TroubleCause.UNREACHABLE, observed, lost[0].sent)
 
     def _incoming_tcp(self) -> Result:
         path = self.path
         if self._lists_elsewhere():
-            return Result(Test.INCOMING_TCP, Verdict.SKIPPED, wording.SKIPPED_OTHER_ADDRESS)
+            return Result(Test.INCOMING_TCP, Grade.SKIPPED, wording.SKIPPED_OTHER_ADDRESS)
         if path.incoming_tcp.passed_since(self.since):
-            return Result(Test.INCOMING_TCP, Verdict.PASSED, wording.CONNECTIONS_ARRIVE.format(own=self._own))
+            return Result(Test.INCOMING_TCP, Grade.PASSED, wording.CONNECTIONS_ARRIVE.format(own=self._own))
         reply = path.connections.last_pass()
         is_declined = reply is not None and reply.sent >= self.since and path.incoming_tcp.last_sent < self.since
         if is_declined or not self.config.tcp_pings:
             why = wording.SKIPPED_DECLINED if path.report else wording.SKIPPED_NO_REPORTS
-            return Result(Test.INCOMING_TCP, Verdict.SKIPPED, why if is_declined else wording.SKIPPED_NO_TCP_PINGS)
+            return Result(Test.INCOMING_TCP, Grade.SKIPPED, why if is_declined else wording.SKIPPED_NO_TCP_PINGS)
         failed = self._confirmed_failures(path.incoming_tcp, FAILED_CONNECTIONS, 2 * self.wait_s)
         if not failed:
-            return Result(Test.INCOMING_TCP, Verdict.OPEN, wording.NO_CONNECTION_YET)
+            return Result(Test.INCOMING_TCP, Grade.OPEN, wording.NO_CONNECTION_YET)
         observed = wording.NO_INCOMING_TCP.format(own=self._own)
-        return Result(Test.INCOMING_TCP, Verdict.FAILED, observed, TroubleCause.TCP, failed[0].sent)
+        return Result(Test.INCOMING_TCP, Grade.FAILED, observed, TroubleCause.TCP, failed[0].sent)
 
     def _clock(self) -> Result:
         path = self.path
         if path.report is not None and path.report.clock.wall_time and path.report_at < self.since:
-            return Result(Test.CLOCK, Verdict.OPEN, wording.NO_REPORT_YET)
+            return Result(Test.CLOCK, Grade.OPEN, wording.NO_REPORT_YET)
         if path.report is None or not (path.report.clock.wall_time and self.clock.wall_time):
-            return Result(Test.CLOCK, Verdict.SKIPPED, wording.SKIPPED_NO_REPORTS)
+            return Result(Test.CLOCK, Grade.SKIPPED, wording.SKIPPED_NO_REPORTS)
         ahead_s = path.report.clock.wall_time + (self.now - path.report_at) - self.clock.wall_time
         values = {"difference": format_duration(abs(ahead_s)), "direction": "ahead of" if ahead_s > 0 else "behind"}
         if abs(ahead_s) <= CLOCK_DIFFERENCE_MAX_S:
-            return Result(Test.CLOCK, Verdict.PASSED, wording.CLOCKS_AGREE.format(**values))
-        outcome = Verdict.FAILED if self.clock.is_needed or path.report.clock.is_needed else Verdict.SKIPPED
+            return Result(Test.CLOCK, Grade.PASSED, wording.CLOCKS_AGREE.format(**values))
+        outcome = Grade.FAILED if self.clock.is_needed or path.report.clock.is_needed else Grade.SKIPPED
         return Result(Test.CLOCK, outcome, wording.CLOCK_DIFFERS.format(**values), TroubleCause.CLOCK, path.report_at)
 
     def _failure_of_own_address(self, test: Test, cause: TroubleCause, observed: Reason, since: float) -> Result:
@@ -360,7 +360,7 @@ class Judge:
         if seen_from and seen_from != self.own_address[0]:
             cause = TroubleCause.ADVERTISE
             observed += wording.SEEN_FROM.format(host=seen_from)
-        return Result(test, Verdict.FAILED, observed, cause, since)
+        return Result(test, Grade.FAILED, observed, cause, since)
 
 
 def _may_be_one_stall(late: list[Trial], timeout_s: float) -> bool:
@@ -379,7 +379,7 @@ def _shows_other_listener(failure: ExchangeFailure | None) -> bool:
 
 def failed_ping(cause: TroubleCause, observed: Reason, symptom: Symptom | None = None) -> Result:
     """Return the finding that a member acknowledges no ping. The caller sets its `since`."""
-    return Result(Test.PING, Verdict.FAILED, observed, cause, symptom=symptom)
+    return Result(Test.PING, Grade.FAILED, observed, cause, symptom=symptom)
 
 
 def explain_running(address: Address, sign: Sign, failure: ExchangeFailure | None = None) -> Result:

@@ -42,7 +42,7 @@ TESTS_OF_THIS_NODE = (Test.LISTED, Test.INCOMING_UDP, Test.INCOMING_TCP)
 """These tests examine whether the member knows and reaches this node."""
 
 
-class Verdict(Enum):
+class Grade(Enum):
     """The state of one test."""
 
     PASSED = auto()
@@ -76,7 +76,7 @@ class Result(NamedTuple):
     """The result of one test. If the test has failed, the result is called a *finding*."""
 
     test: Test
-    outcome: Verdict
+    outcome: Grade
     observed: Reason  # What was observed. In a finding, it is displayed after the member's name.
     cause: TroubleCause = TroubleCause.UNKNOWN
     since: float = inf  # The time of the first failed trial.

@@ -19,7 +19,7 @@ from math import inf
 from gossipd.core.addresses import Address
 from gossipd.core.commands import PathResult, PathTest
 from gossipd.core.diagnosis.paths.judge import CONTROL_ACKS, LOSSY_EVIDENCE, Judge, describe
-from gossipd.core.diagnosis.paths.path import TESTS, Path, Result, Test, Verdict
+from gossipd.core.diagnosis.paths.path import TESTS, Grade, Path, Result, Test
 from gossipd.core.diagnosis.paths.tester import Tester, until_first_failure
 from gossipd.core.diagnosis.rules import wording
 from gossipd.core.effects import Effect, OpenExchange, Reply
@@ -187,8 +187,8 @@ class Rounds:
 
     def _open_tests(self, results: list[Result]) -> list[Test]:
         """Return the tests that need more trials. Without an ack, only TCP can be tested besides the ping."""
-        tests = [result.test for result in results if result.outcome is Verdict.OPEN]
-        if results[0].outcome is Verdict.PASSED:
+        tests = [result.test for result in results if result.outcome is Grade.OPEN]
+        if results[0].outcome is Grade.PASSED:
             return tests
         return [Test.PING] if Test.PING in tests else []
 
@@ -257,13 +257,13 @@ class Rounds:
         self.next_step = max(now, self._next_round) if self._waiting else inf
         for path in current.paths:
             results = current.results[path.name]
-            is_unexplained = not path.pings.passed_since(current.started) and results[0].outcome is Verdict.OPEN
+            is_unexplained = not path.pings.passed_since(current.started) and results[0].outcome is Grade.OPEN
             if is_unexplained and current.commands and not path.finding:
                 # Nothing shows why, but the member has not proved to be well either.
                 observed = wording.UNEXPLAINED.format(duration_s=now - current.started)
                 judge = self._tester.judge(path, current.started, now, ACKS_NEEDED)
                 results[0] = judge.allow_for_load(
-                    Result(Test.PING, Verdict.FAILED, observed, TroubleCause.UNKNOWN, current.started)
+                    Result(Test.PING, Grade.FAILED, observed, TroubleCause.UNKNOWN, current.started)
                 )
             self._tester.conclude(path, results, now)
         for path in current.paths:
@@ -281,7 +281,7 @@ class Rounds:
 def _summarize(path: Path, results: list[Result], since: float, needs_clock: bool) -> PathResult:
     """Convert the results of a path's tests to the record that a command returns."""
     by_test = {result.test: result for result in results}
-    responds = by_test[Test.PING].outcome is Verdict.PASSED
+    responds = by_test[Test.PING].outcome is Grade.PASSED
     tests = []
     for test in TESTS:
         result = by_test.get(test)
@@ -289,11 +289,11 @@ def _summarize(path: Path, results: list[Result], since: float, needs_clock: boo
             continue
         if test is Test.TCP and not responds and (connection := path.best_connection(since)):
             tests.append(PathTest(test.value, connection.passed, describe(connection.failure)))
-        elif result is None or (result.outcome is Verdict.OPEN and not responds and test is not Test.PING):
+        elif result is None or (result.outcome is Grade.OPEN and not responds and test is not Test.PING):
             tests.append(PathTest(test.value, None, wording.SKIPPED_AFTER_FAILURE))
         else:
-            passed = {Verdict.PASSED: True, Verdict.FAILED: False}.get(result.outcome)
-            tests.append(PathTest(test.value, passed, result.observed.singular, result.outcome is Verdict.OPEN))
+            passed = {Grade.PASSED: True, Grade.FAILED: False}.get(result.outcome)
+            tests.append(PathTest(test.value, passed, result.observed.singular, result.outcome is Grade.OPEN))
     is_listed = path.report is None or path.listings.passed_since(since)
     is_reached = path.incoming_udp.passed_since(since) or path.incoming_tcp.passed_since(since)
     seen_from = path.report.seen_from if path.report and path.report_at >= since else ""

@@ -24,7 +24,7 @@ from gossipd.core.diagnosis.paths.messages import (
     decode_report,
     encode_request,
 )
-from gossipd.core.diagnosis.paths.path import TESTS, Path, Result, Test, Trial, Verdict
+from gossipd.core.diagnosis.paths.path import TESTS, Grade, Path, Result, Test, Trial
 from gossipd.core.effects import Effect
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.memberlist import Memberlist
@@ -238,7 +238,7 @@ class Tester:
         previous = path.finding
         for result in results:
             is_repeated = previous is not None and previous.test is result.test
-            if result.outcome is Verdict.FAILED:
+            if result.outcome is Grade.FAILED:
                 if path.finding is None or TESTS.index(result.test) <= TESTS.index(path.finding.test):
                     since = min(result.since, previous.since) if previous and is_repeated else result.since
                     path.finding = result._replace(since=since)
@@ -246,13 +246,13 @@ class Tester:
                 for test in TESTS[TESTS.index(result.test) :]:
                     path.passed_at.pop(test, None)
                 return
-            if result.outcome is Verdict.PASSED and result.is_control:
+            if result.outcome is Grade.PASSED and result.is_control:
                 path.passed_at[result.test] = now
-            if result.test is Test.LOSS and result.outcome is Verdict.OPEN and result.cause is TroubleCause.LOSS:
+            if result.test is Test.LOSS and result.outcome is Grade.OPEN and result.cause is TroubleCause.LOSS:
                 path.lossy_at = now
             if result.cause is TroubleCause.OWN_OVERLOAD:
                 self.undecided_at = now
-            if is_repeated and result.outcome is not Verdict.OPEN:
+            if is_repeated and result.outcome is not Grade.OPEN:
                 path.finding = None
 
     def confirm(self, path: Path, now: float) -> None:
@@ -285,6 +285,6 @@ def until_first_failure(judge: Judge, tests: Iterable[Test] = TESTS) -> list[Res
     results = []
     for test in tests:
         results.append(judge.result(test))
-        if results[-1].outcome is Verdict.FAILED:
+        if results[-1].outcome is Grade.FAILED:
             break
     return results

@@ -8,6 +8,7 @@ from gossipd.base.text import printable, rfc3339
 from gossipd.client.blocking import Trouble
 from gossipd.client.operations.health import HealthReport
 from gossipd.ctl.silences import silence_json
+from gossipd.model.health.identity import ids_of
 from gossipd.model.health.trouble_groups import TroubleGroup, by_importance, group_troubles
 
 
@@ -23,20 +24,22 @@ def status_json(report: HealthReport, now: float) -> dict[str, object]:
         "failed": len(health.failed),
         "members_needed": report.members_needed,
         "ok": not report.has_trouble,
-        "troubles": [trouble_json(trouble) for trouble in troubles],
+        "troubles": [trouble_json(trouble, health.node) for trouble in troubles],
         "groups": [_group_json(group, positions) for group in group_troubles(health.troubles, report.members, now)],
         "left": [{"name": name, "since": rfc3339(since)} for name, since in sorted(health.left.items())],
         "silences": [silence_json(silence) for silence in health.silences],
     }
 
 
-def trouble_json(trouble: Trouble) -> dict[str, object]:
-    """Return the TROUBLE object."""
+def trouble_json(trouble: Trouble, node: str) -> dict[str, object]:
+    """Return the TROUBLE object for a trouble that `node` has reported."""
     return {
+        "ids": ids_of([trouble], node),
         "cause": trouble.cause,
         "members": trouble.members,
         "services": trouble.services,
         "since": rfc3339(trouble.since),
+        "starts": {name: rfc3339(trouble.starts.get(name, trouble.since)) for name in trouble.members},
         "reason": trouble.reason,
         "advice": trouble.advice,
         "planned": trouble.planned,

@@ -2,8 +2,8 @@
 
 A failure belongs to a handler and an event's name or kind, so that a good run for `ping` does not hide a failed
 `deploy`. It lasts until a later run makes up for it (core/jobs/failed_runs.py), it is dismissed, or the handler is
-removed. One for members also expires, because an administrator cannot send its event again. Each handler has one fault,
-which describes its latest failure. For handlers with `once`, only lost runs count here; see handlers/jobs/.
+removed. One for members also expires, because an administrator cannot send its event again. Each failure is a fault of
+its own. For handlers with `once`, only lost runs count here; see handlers/jobs/.
 """
 
 from __future__ import annotations
@@ -11,8 +11,10 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from itertools import takewhile
 
 from gossipd.config.handlers import Handler
+from gossipd.core.event_filters import ANY, USER
 from gossipd.core.events import UserEvent
 from gossipd.core.jobs.failed_runs import Occasion, label_of, longest_after_s
 from gossipd.daemon.engine import Engine
@@ -45,8 +47,9 @@ class EventFailures:
         inherited: Iterable[tuple[Handler, str, Failure]],
     ) -> None:
         """Follow these handlers, whose notes are blank, and give them the failures of their predecessors by label."""
-        for handler in self._notes:
-            self._engine.faults.clear((self, handler))
+        for handler, note in self._notes.items():
+            for label in note.failures:
+                self._engine.faults.clear((self, handler, label))
         self._notes = notes
         forms = {old: edited.get(new, new) for old, new in self._edited.items()} | {**edited}
         self._edited = {old: new for old, new in forms.items() if new in notes and old not in notes}
@@ -84,7 +87,7 @@ class EventFailures:
             failures[label] = failure._replace(runs=runs, outcome="has failed" if is_retry else failure.outcome)
         else:
             del failures[label]
-        self._update(handler)
+        self._update(handler, label)
 
     def _expire(self) -> None:
         for handler, note in self._notes.items():
@@ -92,7 +95,7 @@ class EventFailures:
                 excess_s = self._engine.wall_time() - failure.at - FAILURE_KEPT_S
                 if failure.runs.members and excess_s >= 0 and excess_s >= longest_after_s(self._engine.node.members()):
                     del note.failures[label]
-                    self._update(handler)
+                    self._update(handler, label)
 
     def dismiss(self, name: str) -> list[str]:
         """End the failures for the event with this name, or for all if it is "". Return their names."""
@@ -101,7 +104,7 @@ class EventFailures:
             for label in [label for label in note.failures if name in ("", label)]:
                 del note.failures[label]
                 dismissed.add(label)
-                self._update(handler)
+                self._update(handler, label)
         if dismissed:
             log.info("failed runs dismissed names=%r", sorted(dismissed))
         return sorted(dismissed)
@@ -111,31 +114,39 @@ class EventFailures:
         label = label_among(failures, label)
         earlier = failures.pop(label, failure)
         runs = earlier.runs.after_failure(run) if run else earlier.runs
-        failures[label] = (failure if earlier.order <= failure.order else earlier)._replace(runs=runs)
-        self._update(handler)
+        failures[label] = (failure if earlier.order <= failure.order else earlier)._replace(
+            runs=runs, first_at=earlier.first_at or earlier.at
+        )
+        self._update(handler, label)
 
-    def _update(self, handler: Handler) -> None:
+    def _update(self, handler: Handler, label: str) -> None:
         self._on_change()
-        failures = self._notes[handler].failures
-        if not failures:
-            self._engine.faults.clear((self, handler))
+        failure = self._notes[handler].failures.get(label)
+        if not failure:
+            self._engine.faults.clear((self, handler, label))
             return
-        *others, label = failures
-        runs = failures[label].runs
+        runs = failure.runs
         run = f"{'its last' if runs.is_last else 'an earlier'} run for the event {label}"
         if label == OTHER_NAMES:
             run = "a run for one of many events"
-        words = f"has not succeeded: {run} {failures[label].outcome}{runs.for_members()}"
-        if others:
-            words += f"; other events without a success: {len(others)}"
+        words = f"has not succeeded: {run} {failure.outcome}{runs.for_members()}"
         advice = advise(
             *OUTPUT_ADVICE,
             "to dismiss this, run:" if runs.members else "send the event again, or to dismiss this, run:",
             command(f"gossipctl reset-failed {shell_word(label)}"),
         )
-        age_s = max(self._engine.wall_time() - min(failure.at for failure in failures.values()), 0.0)
-        fault = replace(self._faults.fault(handler, words, advice), payloads=runs.payloads)
-        self._engine.faults.report((self, handler), fault, age_s=age_s)
+        # The failure outlasts an edit of the handler's other events, and so must its subject.
+        rank = 1 + sum(_may_run_for(one, label) for one in takewhile(lambda one: one != handler, self._notes))
+        fault = self._faults.of(handler).fault("failed", words, advice)
+        fault = replace(fault, subject=f"{label}#{rank}", payloads=runs.payloads)
+        age_s = max(self._engine.wall_time() - (failure.first_at or failure.at), 0.0)
+        self._engine.faults.report((self, handler, label), fault, age_s=age_s)
+
+
+def _may_run_for(handler: Handler, label: str) -> bool:
+    return label == OTHER_NAMES or any(
+        label == label_of(name) if name else kind in (label, USER, ANY) for kind, name in handler.filters
+    )
 
 
 def label_among(labels: Mapping[str, object], label: str) -> str:

@@ -31,6 +31,7 @@ class Failure(NamedTuple):
     ltime: int = 0  # For a run that was lost, the events below this Lamport time count as earlier after a restart.
     order: int = 0  # The position of the run among those of this process. It is not stored.
     runs: FailedRuns = FailedRuns()
+    first_at: int = 0  # When the first run in a row has failed, if that is known.
 
 
 @dataclass(slots=True)
@@ -93,6 +94,7 @@ def _fields_of(note: Note) -> dict[str, object]:
         # Version 0.5 would take these for user events, and never end them.
         "members": [row for name, row in rows.items() if note.failures[name].runs.members],
         "runs": {name: failure.runs for name, failure in note.failures.items()},
+        "starts": {name: failure.first_at for name, failure in note.failures.items()},
         "unsaved": note.unsaved,
     }
 
@@ -105,6 +107,7 @@ def _read_note(fields: dict[str, Any]) -> Note:
             read_number(at, SECONDS_MAX),
             read_number(ltime, LTIME_LIMIT + 1),
             runs=runs.get(name, FailedRuns()),
+            first_at=read_number(fields.get("starts", {}).get(name, 0), SECONDS_MAX),
         )
         for name, outcome, at, ltime in fields["failures"] + fields.get("members", [])
     }

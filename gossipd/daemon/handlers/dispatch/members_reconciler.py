@@ -267,7 +267,8 @@ class Reconciler:
         """Report the members that `gossipctl render` has left out, or end that trouble if there are none."""
         if left_out:
             advice = advise(f"the first reason is: {left_out.reason}")
-            fault = self._record.fault(f"has left {left_out.names} out of its file", advice, TroubleCause.LEFT_OUT)
+            failure = f"has left {left_out.names} out of its file"
+            fault = self._record.fault("left out", failure, advice, TroubleCause.LEFT_OUT)
             self._engine.faults.report((self._record, "left out"), fault)
         else:
             self._record.clear("left out")

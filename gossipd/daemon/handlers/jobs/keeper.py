@@ -41,6 +41,7 @@ SAVES_PER_LIMIT = 30  # A wait is stored this often until its limit, so a crash 
 
 _TOO_MANY = Fault(
     TroubleCause.HANDLER,
+    "too many jobs",
     f"a job is not followed, because the cluster has {JOBS_MAX} jobs already",
     advise("remove the handlers of others; to list them, run:", command("gossipctl jobs")),
 )
@@ -56,7 +57,8 @@ def schedule_fault(handler: Handler, wall_time: float) -> Fault | None:
         advice = advise(error.args[0], command(error.args[1]))
     except ValueError as error:
         advice = advise(str(error), "correct the job or install tzdata, and run:", command("systemctl reload gossipd"))
-    return Fault(TroubleCause.SETTINGS, f"cannot follow the schedule of the job {handler.once}", advice)
+    reason = f"cannot follow the schedule of the job {handler.once}"
+    return Fault(TroubleCause.SETTINGS, f"schedule of {handler.once}", reason, advice)
 
 
 class JobKeeper:

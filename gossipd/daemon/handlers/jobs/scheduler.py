@@ -128,7 +128,8 @@ class Scheduler:
         else:
             reason = f'the job {self._name} follows the schedule "{shared.text}" of {shared.member}, not "{own}"'
             advice = advise("give all members one schedule and timezone, and run:", command("gossipctl reload"))
-            self._engine.faults.report(self, Fault(TroubleCause.HANDLER, reason, advice), after_s=DIFFERENCE_S)
+            fault = Fault(TroubleCause.HANDLER, f"schedule of {self._name}", reason, advice)
+            self._engine.faults.report(self, fault, after_s=DIFFERENCE_S)
         return is_usable
 
     def _respond(self, request: SharedLedger) -> SharedLedger:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import zlib
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -200,3 +201,23 @@ def test_a_verdict_is_read_with_or_without_the_subject_after_the_name():
     stored = encoded(Incident("x", 5, 0, 1, 0, facts))
     earlier = stored.replace(b'["a","b"]', b'["a (disks)","b (disks)"]')
     assert earlier != stored and merged(stored).open[0].facts == merged(earlier).open[0].facts == facts
+
+
+def with_faults(*outcomes):
+    group = Reported("handler", ("a",), (), 5, "fails")
+    facts = (Fact(Topic("a", "handler", place=f"s{n}"), group, "me", int(how), how) for n, how in enumerate(outcomes))
+    return Incident("x", 5, 0, 1, 0, tuple(facts))
+
+
+def test_version_0_5_reads_faults_as_one_for_each_cause_and_keeps_one_that_lasts():
+    stored = with_faults(Resolution.NONE, Resolution.RECOVERED)
+    (record,) = json.loads(encoded(stored))
+    rows = [row for _, rows in record["incident"][2] for row in rows]
+    assert rows == [["handler", "", "me", 1, 1, False, ["a"]], ["handler", "", "me", 0, 0, False, ["a"]]]
+    assert merged(encoded(stored)).open[0].facts == stored.facts
+
+
+def test_a_copy_from_which_version_0_5_has_dropped_a_fault_does_not_win():
+    both = with_faults(Resolution.NONE, Resolution.NONE)
+    copies = encoded(both), encoded(replace(both, facts=both.facts[1:]))
+    assert merged(*copies).open[0].facts == merged(*reversed(copies)).open[0].facts == both.facts

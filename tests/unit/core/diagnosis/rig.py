@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from gossipd.core.addresses import format_address, pack_ip
 from gossipd.core.commands import CheckPaths
 from gossipd.core.diagnosis.paths.messages import PathReport, decode_request, encode_report
-from gossipd.core.diagnosis.paths.path import Result, Test, Verdict
+from gossipd.core.diagnosis.paths.path import Grade, Result, Test
 from gossipd.core.effects import OpenExchange, Reply, SendDatagram
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.node import Node, NodeConfig
@@ -36,7 +36,7 @@ STEPS_MAX = 20_000
 
 def failed(test="ping", cause="down", since=START):
     """Return the result of a test that has failed."""
-    return Result(Test(test), Verdict.FAILED, Reason("fails", "fail"), TroubleCause(cause), since)
+    return Result(Test(test), Grade.FAILED, Reason("fails", "fail"), TroubleCause(cause), since)
 
 
 @dataclass
@@ -116,7 +116,7 @@ class Rig:
 
     def passes(self, name, *tests):
         """Make a member a control for these tests, as if it had just passed them."""
-        results = [Result(Test(test), Verdict.PASSED, Reason("")) for test in tests]
+        results = [Result(Test(test), Grade.PASSED, Reason("")) for test in tests]
         self.tester.conclude(self.path(name), results, self.now)
 
     # Inputs

@@ -84,7 +84,7 @@ def test_hints_are_limited_in_number_and_size_and_need_a_member():
     hints.replace_troubles("web0", [Hint("", cause, "x") for cause in TroubleCause], 0.0)
     assert len(hints.troubles_of_others()) == TROUBLES_MAX
     hints.on_received([Hint(name, cause, "x" * 150) for name in names for cause in TroubleCause], 1.0)
-    assert len(hints.troubles_of_others()) == HINTS_MAX - 1 and len(hints.encode_sample(1.0)) <= HINT_BYTES_MAX
+    assert len(hints.troubles_of_others()) == 2 * HINTS_MAX - 1 and len(hints.encode_sample(1.0)) <= HINT_BYTES_MAX
 
 
 @pytest.mark.parametrize("padding", [0, 100, 300, 1300, 60000])

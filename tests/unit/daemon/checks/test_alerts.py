@@ -14,7 +14,7 @@ import trio
 from gossipd.core.checks import table
 from gossipd.core.commands import AddSilence
 from gossipd.core.serf import verdict_gossip
-from gossipd.daemon.handlers.dispatch.alert_path import PathState
+from gossipd.daemon.handlers.alerts.path import PathState
 from gossipd.errors import CommandError
 from gossipd.model.health.checks import silence_alias
 from gossipd.model.health.episodes import QUIET_S

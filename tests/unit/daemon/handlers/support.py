@@ -18,7 +18,7 @@ from gossipd.core.commands import Command
 from gossipd.core.effects import Emit, Reply
 from gossipd.core.events import Event, QueryEvent, UserEvent
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.dispatch.alerter import AlertSources
+from gossipd.daemon.handlers.alerts.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
 from gossipd.daemon.handlers.launch.launcher import Launcher
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher

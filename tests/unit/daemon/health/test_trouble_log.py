@@ -20,7 +20,10 @@ class Bench:
         caplog.set_level(logging.INFO, "gossipd")
         self.caplog = caplog
         self.unusual = {}
-        self._log = TroubleLog(SimpleNamespace(name="ann", member=lambda name: self.unusual.get(name, member())))
+        self.unshared = set()
+        diagnosis = SimpleNamespace(hints=SimpleNamespace(may_lack=lambda *fault: fault[2] in self.unshared))
+        node = SimpleNamespace(name="ann", member=lambda name: self.unusual.get(name, member()), diagnosis=diagnosis)
+        self._log = TroubleLog(node)
 
     def read(self, *troubles, now=100.0):
         """Return the new lines, without their advice."""
@@ -128,3 +131,11 @@ def test_a_trouble_of_very_many_members_fits_the_entries_of_the_journal(bench):
     bench.read(replace(line(), members=names))
     assert max(len(record.fields) for record in bench.caplog.records) < JOURNALD_FIELDS_MAX / 2
     assert [name for some in bench.values("GOSSIPD_MEMBER") for name in some] == [*names]
+
+
+def test_a_fault_that_has_no_room_in_the_hints_is_not_logged_as_over(bench):
+    bench.read(Trouble(TroubleCause.HANDLER, ("a",), 1.0, "fails", subjects=("ninth",)))
+    bench.unshared.add("ninth")
+    assert bench.read() == []
+    bench.unshared.clear()
+    assert bench.read() == ["trouble-over name=a why='fails'"]

@@ -41,7 +41,8 @@ def files(tmp_path):
 @in_virtual_time
 async def test_a_crashed_instance_gets_no_traffic_and_has_advice(tmp_path, keys, commands):
     async with a_host(tmp_path) as host:
-        assert (await host.list(CRASHED | keys), host.used()) == ({"web": GONE}, [])
+        unit = {"run-by:web": keys["run_by"]} if keys else {}
+        assert (await host.list(CRASHED | keys), host.used()) == ({"web": GONE, **unit}, [])
         explanation = host.supervisor.explanations()["web"]
         assert [part.text for part in explanation.advice if part.is_command] == [
             *commands,
@@ -159,3 +160,15 @@ def test_a_path_or_a_unit_that_cannot_be_one_is_refused(keys):
     read_instance(WEB | {"defined_in": "/" * PATH_BYTES_MAX, "run_by": "web.service"})
     with pytest.raises(ValueError, match=f"{[*keys][0]}: expected"):
         read_instance(WEB | keys)
+
+
+@in_virtual_time
+async def test_the_unit_of_a_crashed_instance_stays_announced_until_it_is_up_or_gone(tmp_path):
+    unit = {"run_by": "web.service"}
+    async with a_host(tmp_path) as host:
+        assert "run-by:web" not in await host.list(WEB | unit | {"held": "starting"})
+        assert (await host.list(CRASHED | unit))["run-by:web"] == "web.service"
+        assert "run-by:web" in await host.list(WEB | unit | {"held": "starting"})
+        await host.list(WEB | unit)
+        await trio.sleep(60)
+        assert "run-by:web" not in await host.announced()

@@ -9,7 +9,7 @@ import pytest
 from gossipd.core.diagnosis.evidence.signs import NO_SIGN, Sign
 from gossipd.core.diagnosis.paths.judge import Judge, describe, explain_running
 from gossipd.core.diagnosis.paths.messages import PathReport
-from gossipd.core.diagnosis.paths.path import Path, Symptom, Test, Trial, Verdict
+from gossipd.core.diagnosis.paths.path import Grade, Path, Symptom, Test, Trial
 from gossipd.core.failures import ExchangeFailure, FailureKind
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.reasons import DECRYPT_FAILED, OTHER_CLUSTER, WRONG_LABEL
@@ -19,7 +19,7 @@ HOST = "10.0.0.1"
 WHERE = f"{HOST}:7946"
 NO_REPLY = ExchangeFailure(FailureKind.READ_TIMEOUT)
 LISTS = PathReport(OWN[0], OWN_TEXT)
-PASSED, FAILED, OPEN, SKIPPED = Verdict
+PASSED, FAILED, OPEN, SKIPPED = Grade
 
 
 def acked(*times, rtt_s=0.001):

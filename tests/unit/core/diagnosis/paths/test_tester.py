@@ -7,7 +7,7 @@ from math import inf
 import pytest
 
 from gossipd.core.diagnosis.paths.messages import PathReport, decode_request, encode_report
-from gossipd.core.diagnosis.paths.path import Result, Test, Verdict
+from gossipd.core.diagnosis.paths.path import Grade, Result, Test
 from gossipd.core.diagnosis.paths.tester import until_first_failure
 from gossipd.core.failures import FailureKind
 from gossipd.core.wire.codec import decode
@@ -17,7 +17,7 @@ from tests.unit.core.diagnosis.rig import ELSEWHERE, OWN_TEXT, REFUSED, START, R
 
 
 def result(test, outcome, **fields):
-    return Result(Test(test), Verdict[outcome], Reason(""), **fields)
+    return Result(Test(test), Grade[outcome], Reason(""), **fields)
 
 
 def test_a_path_starts_afresh_at_another_address():

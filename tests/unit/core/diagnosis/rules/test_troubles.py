@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from gossipd.core.addresses import pack_ip
-from gossipd.core.diagnosis.paths.path import Result, Symptom, Test, Verdict
+from gossipd.core.diagnosis.paths.path import Grade, Result, Symptom, Test
 from gossipd.core.diagnosis.rules.blame import MemberFinding
 from gossipd.core.diagnosis.rules.troubles import (
     FLAP_QUIET_MIN_S,
@@ -45,7 +45,7 @@ def member(name: str, why: str | None = None, changed: float = 900.0) -> Member:
 
 
 def finding(name: str, cause: str, test: str = "ping", has_control: bool = True) -> MemberFinding:
-    result = Result(Test(test), Verdict.FAILED, Reason("what was seen"), TroubleCause(cause), 950.0)
+    result = Result(Test(test), Grade.FAILED, Reason("what was seen"), TroubleCause(cause), 950.0)
     return MemberFinding(name, (HOSTS[name], 7980), result, has_control)
 
 

@@ -88,6 +88,8 @@ def test_the_status_as_json_has_the_values_of_the_daemon(ctl, daemon):
         ],
     }
     assert troubles[1] == {
+        "ids": ["web2/tcp/"],
+        "starts": {"web2": "2027-01-15T07:59:35.000Z"},
         "cause": "tcp",
         "members": ["web2"],
         "services": [],

@@ -169,10 +169,11 @@ async def test_the_failure_of_the_only_handler_does_not_return_when_that_is_adde
 async def test_the_advised_command_dismisses_one_name_for_good(daemon, caplog, name):
     caplog.set_level("ERROR")  # Debian 12's pytest-xdist cannot pass on a captured line with a surrogate.
     async with daemon(FakeLauncher(a=FAILS), ON_USER) as (engine, _):
-        (reason,) = await after(engine, 3, user("other"), user(name))
-        assert reason.isprintable() and reason.endswith("status 3; other events without a success: 1")
+        _, reason = await after(engine, 3, user("other"), user(name))
+        assert reason.isprintable() and reason.endswith("status 3")
+        assert len({one.subjects for one in engine.faults.troubles()}) == 2
     async with daemon(FakeLauncher(), ON_USER) as (engine, dispatcher):
-        *words, label = shlex.split(engine.faults.troubles()[0].advice_parts[-1].text)
+        *words, label = shlex.split(engine.faults.troubles()[1].advice_parts[-1].text)
         assert words[:2] == ["gossipctl", "reset-failed"] and 0 < len(label) <= LABEL_MAX
         assert [await dispatcher.reset_failed(label) for _ in range(2)] == [[label], []]
     async with daemon(FakeLauncher(), ON_USER) as (engine, _):
@@ -183,7 +184,7 @@ async def test_the_advised_command_dismisses_one_name_for_good(daemon, caplog, n
 async def test_failures_for_too_many_names_take_no_more_room_and_are_not_forgotten(daemon):
     launcher, events = FakeLauncher(a=FAILS), [user(str(number)) for number in range(NAMES_MAX + 5)]
     async with daemon(launcher, ON_USER) as (engine, dispatcher):
-        assert (await after(engine, 100, *events))[0].endswith(f"without a success: {NAMES_MAX}")
+        assert len(await after(engine, 100, *events)) == NAMES_MAX + 1
         launcher.scripts = {}
         assert "a run for one of many events" in (await after(engine, 100, *events))[0]
         assert await dispatcher.reset_failed("") == ["*"] and not reasons(engine)
@@ -457,3 +458,25 @@ async def test_runs_for_which_the_snapshot_has_no_room_are_a_trouble_only_if_the
     assert (len(service.runs) < count) == is_lost
     async with daemon(service, ON_USER) as (engine, _):
         assert not await after(engine, 11, user("deploy", count))
+
+
+@in_virtual_time
+async def test_a_failure_keeps_its_subject_and_its_first_start_through_an_edit_and_a_restart(daemon, monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.engine.Engine.wall_time", lambda engine: 1e9 + engine.clock())
+
+    def described(engine):
+        return [(one.subjects, one.since) for one in engine.faults.troubles()]
+
+    deploy = replace(ON_USER, filters=(("user", "deploy"),))
+    edited = replace(deploy, filters=(("user", "deploy"), ("user", "rollback")))
+    other = replace(ON_USER, script="b")
+    async with daemon(FakeLauncher(a=FAILS, b=FAILS), deploy, other) as (engine, dispatcher):
+        await after(engine, 500, user("deploy"))
+        first = described(engine)
+        assert sorted(subjects for subjects, _ in first) == [("deploy#1",), ("deploy#2",)]
+        await after(engine, 5, user("deploy"))
+        dispatcher.replace([edited, other])
+        await trio.sleep(5)
+        assert dict(described(engine)) == pytest.approx(dict(first), abs=2)
+    async with daemon(FakeLauncher(), edited, other) as (engine, _):
+        assert dict(described(engine)) == pytest.approx(dict(first), abs=2)

@@ -18,7 +18,7 @@ from gossipd.core.events import MEMBER_FAILED, MEMBERS, MemberEvent
 from gossipd.core.node import Node
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.swim.table import SUSPECT
-from gossipd.daemon.handlers.dispatch.alerter import AlertSources
+from gossipd.daemon.handlers.alerts.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import Dispatcher, run_handlers
 from gossipd.daemon.handlers.dispatch.members_reconciler import ONCE_WAIT_MAX_S, SETTLE_S
 from gossipd.daemon.member_list_readiness import ViewReadiness

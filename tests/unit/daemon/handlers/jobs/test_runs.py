@@ -15,7 +15,7 @@ from gossipd.core.jobs.record import EVENTS_MAX, JobRecord, job_digest
 from gossipd.core.jobs.states import with_job_troubles
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.shared_log import ENTRIES_AT_ONCE, TEXT_BYTES_MAX
-from gossipd.daemon.handlers.dispatch.alerter import AlertSources
+from gossipd.daemon.handlers.alerts.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
 from gossipd.daemon.handlers.jobs.runs import REVIEW_S
 from gossipd.daemon.member_list_readiness import ViewReadiness

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from datetime import datetime
 
 import pytest
 import trio
@@ -13,12 +14,12 @@ from gossipd.core.commands import AddSilence
 from gossipd.core.jobs import table as job_table
 from gossipd.core.jobs.members import OBSERVE_S
 from gossipd.core.jobs.record import UNKNOWN_TIMEOUT_S, JobRecord
-from gossipd.core.jobs.states import LOST_S
+from gossipd.core.jobs.states import LOST_S, judge
 from gossipd.core.jobs.table import JobState, Result, Setup
 from gossipd.core.serf.members.lost_machines import LOST_AFTER_S
 from gossipd.daemon.handlers.jobs.keeper import REVIEW_PAUSE_S, SAVES_PER_LIMIT
 from gossipd.daemon.health.faults import Fault
-from gossipd.model.health.jobs import NO_RESULT
+from gossipd.model.health.jobs import GRACE_S, NO_RESULT
 from gossipd.model.health.troubles import TroubleCause
 from gossipd.model.members.stops import StopKind
 from tests.support.job_cluster import EPOCH, MAIL, job, job_cluster
@@ -356,7 +357,7 @@ async def test_the_fault_that_a_member_shares_for_a_followed_job_is_ignored(tmp_
     async with job_cluster(tmp_path, size=2) as cluster:
         await cluster.night(wait_s=2)
         reason = "the last run of the job backup timed out"
-        cluster.live[1].engine.faults.report(cluster, Fault(TroubleCause.JOB, reason, ()))
+        cluster.live[1].engine.faults.report(cluster, Fault(TroubleCause.JOB, "backup", reason, (), job="backup"))
         await trio.sleep(120)
         assert cluster.troubles(1) == [reason] and not cluster.troubles(2)
 
@@ -459,3 +460,39 @@ async def test_a_dismissed_payload_does_not_return_with_the_failure_of_another(t
         assert job_advice(cluster, 4)[0] == "without a success: backup 3"
         await cluster.repeat(b"3")
         assert cluster.states() == {"succeeded"}
+
+
+def start_in(mail):
+    return datetime.fromisoformat(mail["groups"][0]["since"]).timestamp()
+
+
+@in_virtual_time
+async def test_a_job_that_keeps_failing_dates_from_its_first_failure_on_every_member(tmp_path):
+    async with job_cluster(tmp_path) as cluster:
+
+        def starts():
+            engines = [cluster.live[number].engine for number in (2, 3)]
+            return [one.wall(judge(one.node, "backup", one.wall_time(), one.clock()).since) for one in engines]
+
+        await cluster.night(1)
+        first = starts()[0]
+        await cluster.stop(1)
+        await cluster.kill(3)
+        cluster.boot(3)
+        await trio.sleep(20)
+        for _ in range(3):
+            await cluster.night(1)
+        assert [*starts(), *map(start_in, cluster.mails())] == pytest.approx([first] * 3, abs=3)
+        await cluster.dismiss(3)
+        await cluster.night(1, wait_s=10)
+        assert starts()[0] > first + 120
+
+
+@in_virtual_time
+async def test_a_job_without_members_dates_from_the_departure_of_the_last(tmp_path):
+    async with job_cluster(tmp_path, candidates=1) as cluster:
+        await cluster.stop(1)
+        left_at = cluster.live[2].engine.wall_time()
+        await trio.sleep(GRACE_S + 60)
+        (mail,) = cluster.mails()
+        assert mail["groups"][0]["ids"] == ["/job/backup"] and start_in(mail) == pytest.approx(left_at, abs=10)

@@ -15,7 +15,7 @@ from gossipd.core.alerting.keepers import KEEPERS
 from gossipd.core.alerting.member_index import STARTUP_S
 from gossipd.core.commands import SetTags
 from gossipd.core.serf.config import SerfConfig
-from gossipd.daemon.handlers.dispatch import alert_text, alerter
+from gossipd.daemon.handlers.alerts import alerter, wording
 from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
 from gossipd.daemon.health.faults import Fault
 from gossipd.daemon.member_list_readiness import ViewReadiness
@@ -33,7 +33,7 @@ from tests.unit.daemon.test_cluster import Daemon
 pytestmark = pytest.mark.slow
 
 MAIL = table("mail", ("trouble", ""), once="mail")
-FULL = Fault(TroubleCause.DISK, "the disk is full", ())
+FULL = Fault(TroubleCause.DISK, "snapshot", "the disk is full", ())
 
 
 @pytest.fixture(autouse=True)
@@ -188,7 +188,7 @@ async def test_a_failed_run_is_repeated_with_growing_pauses_and_its_texts_are_li
         pauses = [later.start - earlier.end for earlier, later in pairwise(runs)]
         assert pauses == pytest.approx([RETRY_MIN_S, 60, RETRY_MAX_S, RETRY_MAX_S], abs=2)
         summary, text = (runs[0].variables[name] for name in (b"GOSSIPD_REASON", b"GOSSIPD_TEXT"))
-        assert (len(summary), len(text)) == (alert_text.SUMMARY_MAX, alert_text.TEXT_MAX) and b"\n" not in summary
+        assert (len(summary), len(text)) == (wording.SUMMARY_MAX, wording.TEXT_MAX) and b"\n" not in summary
 
 
 @pytest.mark.parametrize("cause", ["disk", "service"])

@@ -1,4 +1,4 @@
-"""Runs the `trouble` handlers. core/alerting/ decides when, and alert_text.py words what they get."""
+"""Runs the `trouble` handlers. core/alerting/ decides when, and wording.py words what they get."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ from gossipd.core.commands import CheckPaths
 from gossipd.core.effects import Effect
 from gossipd.core.events import TROUBLE, TroubleEvent
 from gossipd.daemon.engine import Engine
-from gossipd.daemon.handlers.dispatch.alert_path import PathState
-from gossipd.daemon.handlers.dispatch.alert_tags import with_shared_tags
-from gossipd.daemon.handlers.dispatch.alert_text import trial_events, trouble_event
+from gossipd.daemon.handlers.alerts.path import PathState
+from gossipd.daemon.handlers.alerts.tags import with_shared_tags
+from gossipd.daemon.handlers.alerts.wording import trial_events, trouble_event
 from gossipd.daemon.handlers.dispatch.edits import Succession, successors
 from gossipd.daemon.handlers.dispatch.executor import Executor
 from gossipd.daemon.handlers.dispatch.handler_notes import Note
@@ -112,8 +112,8 @@ class Alerters:
 
     def _troubles_for(self, asking: _Channel) -> list[Trouble]:
         """Return the troubles. Only a channel that works is told of those that do not."""
-        broken = [channel.path.failure for channel in self._channels.values()] if asking.path.failure else []
-        return [one for one in self._sources.troubles() if one.members or one.reason not in broken]
+        broken = [channel.path for channel in self._channels.values() if asking.path.has_failed]
+        return [one for one in self._sources.troubles() if not any(path.is_cause_of(one) for path in broken)]
 
 
 def _former_keys(stored: Sequence[Note], wanted: Mapping[str, Handler]) -> dict[Handler, str]:
@@ -252,4 +252,4 @@ class _Channel:
         retry = "after the repair, run:", command("gossipctl alert test")
         advice = advise(f"{outcome}: {error}" if error else outcome, *retry)
         via = f" via {self.handler.once}" if self.handler.once else ""
-        return self._executor.faults.fault(self.handler, f"has failed to send an alert{via}", advice)
+        return self._executor.faults.of(self.handler).fault("alert", f"has failed to send an alert{via}", advice)

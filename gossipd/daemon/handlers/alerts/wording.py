@@ -14,7 +14,7 @@ from gossipd.core.alerting.incidents import Fact, Incident, Reported, Resolution
 from gossipd.core.alerting.messages import Message, State
 from gossipd.core.alerting.reports import AlertReport
 from gossipd.core.alerting.sightings import GATHER_S
-from gossipd.core.alerting.topics import BOOTED, DIED, IMPAIRED, INSTANCE, LOST, OUTAGE, TOPICS_MAX
+from gossipd.core.alerting.topics import BOOTED, CONTACT, DIED, IMPAIRED, INSTANCE, LOST, OUTAGE, TOPICS_MAX
 from gossipd.core.checks.table import subject_of
 from gossipd.core.events import TroubleEvent
 from gossipd.model.health.episodes import QUIET_S
@@ -101,7 +101,9 @@ def _alert(report: AlertReport, wall_time: float) -> tuple[str, list[str]]:
         return f"Trouble{remark}: {_brief([summary], groups, report) if groups else summary}", lines
     label = "Trouble" if news else "Reminder"
     better = f"; {outcomes[0]}" if outcomes else ""
-    return f"{label}{remark}: {_headline(groups, report)}{better}", lines
+    # The first group is the news. It is young only if it has taken over the wait of an earlier trouble.
+    due = [one for one in groups if one.since <= report.young_since or groups[0].since > report.young_since]
+    return f"{label}{remark}: {_headline(due, report, len(groups) - len(due))}{better}", lines
 
 
 def _lateness(message: Message, ended: int | None, wall_time: float) -> tuple[str, list[str]]:
@@ -121,16 +123,37 @@ def _all_clear(report: AlertReport) -> tuple[str, list[str]]:
     began, ended = report.incident.began, _end_of(report)
     duration = _at_most(report, report.incident.facts) + format_duration(ended - began)
     outcomes = _outcomes(report)
-    summary = _brief(outcomes, report.others, report) + ("" if report.others else f"; it lasted {duration}")
+    summary = _brief(outcomes, report.others, report) + ("" if report.others else _duration_of_named(report))
     lines = [*outcomes, *(_INDENT + line for group in report.resolved for line in _all_names(group)), ""]
     if report.is_clear:
-        lines.append(f"The trouble lasted {duration}, from {_clock(began)} to {_clock(ended)}.")
+        lines.append(f"The incident lasted {duration}, from {_clock(began)} to {_clock(ended)}.")
     else:
         lines.append("What remains of this trouble has an alert of its own, or will get one if it lasts.")
     shorter = (fact for fact in report.incident.facts if fact.ended - fact.group.since < ended - began - QUIET_S)
     lines += [*_outage_times(report, shorter), ""]
     lines += _section("Still open:", (_headline([group], report) for group in report.others))
     return f"{'All clear' if report.is_clear else 'Update'}: {summary}", lines
+
+
+def _duration_of_named(report: AlertReport) -> str:
+    """Return the end of an all-clear's summary: the duration of all that it names, or else of its outages, or ""."""
+    named = _named_ends(report)
+    for what, facts in ("it", named), ("the outage", [fact for fact in named if fact.topic.is_outage]):
+        kinds: dict[object, list[Fact]] = {}
+        for fact in facts:
+            _, aspect, service, place = fact.topic
+            kinds.setdefault((aspect in CONTACT or aspect, service, subject_of(place)), []).append(fact)
+        if facts and all(_span_s(kind) >= _span_s(facts) - QUIET_S for kind in kinds.values()):
+            return f"; {what} lasted {_at_most(report, facts)}{format_duration(_span_s(facts))}"
+    return ""
+
+
+def _span_s(facts: Sequence[Fact]) -> int:
+    return max(fact.ended for fact in facts) - min(fact.group.since for fact in facts)
+
+
+def _named_ends(report: AlertReport) -> Sequence[Fact]:
+    return [fact for fact in report.message.ended if fact.outcome is not Resolution.REPLACED] or report.message.ended
 
 
 def _end_of(report: AlertReport) -> int:
@@ -158,8 +181,8 @@ def _brief(outcomes: Sequence[str], rest: Sequence[Reported], report: AlertRepor
     return f"{summary}; still open: {_headline(worst_first, report)}" if rest else summary
 
 
-def _headline(groups: Sequence[Reported], report: AlertReport) -> str:
-    """Return what clients lose, followed by the first group."""
+def _headline(groups: Sequence[Reported], report: AlertReport, further: int = 0) -> str:
+    """Return what clients lose, followed by the first group and a count of the other and the `further` ones."""
     down = {name for group in groups if group.cause != TroubleCause.ISOLATED for name in group.services_down}
     news = {fact.topic.service for draft in report.message.drafts for fact in draft.facts if fact.topic.is_outage}
     past = down.intersection(report.paused, news).difference(report.unchecked)
@@ -177,12 +200,12 @@ def _headline(groups: Sequence[Reported], report: AlertReport) -> str:
         *_sentence(sorted(past), "was unavailable", "were unavailable"),
         *_sentence(sorted(past_guesses), "may have been unavailable", "may have been unavailable"),
     ]
-    return "; ".join([*losses, _title(groups[0], report.node)]) + _more(len(groups) - 1)
+    return "; ".join([*losses, _title(groups[0], report.node)]) + _more(len(groups) - 1 + further)
 
 
 def _outcomes(report: AlertReport) -> list[str]:
     """Return sentences that say how troubles have ended, with those about outages first."""
-    ended = [fact for fact in report.message.ended if fact.outcome is not Resolution.REPLACED] or report.message.ended
+    ended = _named_ends(report)
     back = {fact.topic.member for fact in ended if fact.topic.aspect == LOST}
     remaining = {fact.topic.mass for fact in report.incident.lasting}
     names: dict[_Wording, dict[str, None]] = {}
@@ -260,6 +283,7 @@ def _event(report: AlertReport, cluster: str, summary: str, lines: list[str], *,
 
 def _group_document(group: Reported, details: list[str]) -> dict[str, object]:
     return {
+        "ids": group.ids,
         "cause": group.cause,
         "members": group.members,
         "services": group.services,

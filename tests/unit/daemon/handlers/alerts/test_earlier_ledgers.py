@@ -18,7 +18,7 @@ from gossipd.model.health.troubles import TroubleCause
 from tests.support.memory import MemoryNetwork
 from tests.support.processes import ROOT
 from tests.support.virtual import call_without_thread, in_virtual_time
-from tests.unit.daemon.handlers.dispatch.test_alerter import Machine
+from tests.unit.daemon.handlers.alerts.test_alerter import Machine
 
 STATE = ROOT / "tests/vectors/earlier/state"
 LEDGER = "snapshot.alerts-mail-1"
@@ -72,7 +72,7 @@ def test_the_incident_about_a_job_of_0_4_has_only_the_topic_of_that_job():
 @pytest.mark.parametrize(("db", "states"), [("5432:down", ["begun"]), ("5432", ["begun", "over"])])
 @in_virtual_time
 async def test_the_draft_of_0_4_is_sent_and_its_failed_job_only_gets_an_all_clear(tmp_path, monkeypatch, db, states):
-    failure = Fault(TroubleCause.JOB, "the last run of the job backup failed with status 3", (), job="backup")
+    failure = Fault(TroubleCause.JOB, "backup", "the last run of the job backup failed with status 3", (), job="backup")
     async with upgraded("0.4", tmp_path, monkeypatch) as machine:
         machine.engine.faults.report("backup", failure)
         await machine.engine.run_command(SetTags({"service:db": db}))

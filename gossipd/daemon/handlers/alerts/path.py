@@ -17,11 +17,13 @@ from math import inf
 from gossipd.core.alerting.incidents import Incident
 from gossipd.core.alerting.topics import CONTACT
 from gossipd.core.checks.failures import Failure
+from gossipd.core.checks.table import subject_of
 from gossipd.core.serf.tags import has_once_tag
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import Fault
 from gossipd.model.health.alert_paths import AlertPath
 from gossipd.model.health.checks import ALERTS, CheckState
+from gossipd.model.health.troubles import Trouble
 
 RETEST_MIN_S = 120.0  # The pause before a test. It doubles with each further one.
 RETEST_MAX_S = 3600.0
@@ -32,14 +34,17 @@ class PathState:
         self._engine = engine
         self._verdicts = engine.verdicts
         self._subject = ALERTS + key
-        self._doubtful_failure = ""
+        self._doubtful_failure = False
         self._retest_at = inf
         self._retest_s = RETEST_MIN_S
 
     @property
-    def failure(self) -> str:
-        """The reason of the trouble, or "" if there is none."""
-        return next((one.text for one in self._verdicts.of(self._subject)), self._doubtful_failure)
+    def has_failed(self) -> bool:
+        return self._doubtful_failure or bool(self._verdicts.of(self._subject))
+
+    def is_cause_of(self, trouble: Trouble) -> bool:
+        """Return True if a trouble is the failure of this path on this machine."""
+        return not trouble.members and self._subject in map(subject_of, trouble.subjects)
 
     def move(self, key: str) -> None:
         """Follow an edit of the handler, which is no proof of a repair."""
@@ -69,8 +74,8 @@ class PathState:
         node = self._engine.node
         is_cut_off = node.isolated_since is not None or 2 * len(node.failed()) >= node.member_count()
         if is_cut_off and not is_test and not self._verdicts.of(self._subject):
-            self._doubtful_failure = fault.reason
-            self._engine.faults.report(self, replace(fault, is_shared=False))
+            self._doubtful_failure = True
+            self._engine.faults.report(self, replace(fault, subject=self._subject, is_shared=False))
         else:
             self.excuse()
             self._verdicts.replace(self._subject, [Failure("failed", CheckState.WARNING, fault.reason)], fault.advice)
@@ -86,7 +91,7 @@ class PathState:
 
     def excuse(self) -> None:
         """End a failure that may have been due to the network."""
-        self._doubtful_failure = ""
+        self._doubtful_failure = False
         self._engine.faults.clear(self)
 
     def among(self, once: str) -> AlertPath:
