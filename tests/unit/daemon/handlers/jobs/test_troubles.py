@@ -357,7 +357,7 @@ async def test_the_fault_that_a_member_shares_for_a_followed_job_is_ignored(tmp_
     async with job_cluster(tmp_path, size=2) as cluster:
         await cluster.night(wait_s=2)
         reason = "the last run of the job backup timed out"
-        cluster.live[1].engine.faults.report(cluster, Fault(TroubleCause.JOB, "backup", reason, (), job="backup"))
+        cluster.live[1].engine.faults.report(cluster, Fault(TroubleCause.JOB, "backup", reason, ()))
         await trio.sleep(120)
         assert cluster.troubles(1) == [reason] and not cluster.troubles(2)
 
