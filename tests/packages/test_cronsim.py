@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.packages.conftest import INSTALL
 from tests.support.booted import OLDEST, Machine
 from tests.support.processes import WAIT_S
@@ -15,6 +17,7 @@ def install_cronsim(machine: Machine) -> None:
         machine.run(f"export PIP_NO_INDEX=1 PIP_FIND_LINKS=/root/wheels; {advice.splitlines()[0]}")
 
 
+@pytest.mark.soak
 def test_a_daemon_starts_without_its_user_and_cronsim_and_recovers_after_the_advice(boot, system):
     (machine,) = boot("a", layers=[system])
     machine.run(f"{INSTALL} && useradd bob")

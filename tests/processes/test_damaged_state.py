@@ -10,6 +10,7 @@ from tests.processes.test_name_server import TAGS, add_server
 from tests.processes.test_services import a_backend, troubles, wait_for_tag, web_server
 from tests.support.name_server import ask, summary
 from tests.support.processes import wait_until, wait_until_gossip_ends
+from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
 
@@ -25,7 +26,7 @@ def reports_damage(agent):
     return code == 4 and any(cause == "disk" and "damaged" in reason for cause, _, reason in found)
 
 
-@pytest.mark.parametrize("content", [bytes(300), b"", b"# node: lb\n"], ids=["NULs", "empty", "cut off"])
+@pytest.mark.parametrize("content", sized([bytes(300)], [bytes(300), b"", b"# node: lb\n"]), ids=len)
 def test_a_node_with_a_damaged_snapshot_does_not_take_itself_for_the_cluster(lab, content):
     snapshot, template, file, ran = (lab.directory / name for name in ("lb.snapshot", "t.j2", "file", "ran"))
     template.write_text("{% for m in members %}{{ m.name }} {% endfor %}")

@@ -615,6 +615,7 @@ def test_ansible_knows_the_members_and_a_group_for_each_role_that_is_a_plain_nam
         }
 
 
+@pytest.mark.soak
 def test_a_member_with_the_name_of_a_group_does_not_take_its_place(machine):
     ansible = need_program("ansible", WHAT)
     follow(machine, "ansible")
