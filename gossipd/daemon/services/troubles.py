@@ -125,12 +125,14 @@ class ServiceTroubles:
         }
 
     def _start_of_outage(self, catalog: Catalog[Member], service: str, noticed_at: float) -> float:
-        """Return when a service lost its last instance. Leaves have dates, which may precede this node's start."""
+        """Return when a service lost its last instance. Departures have dates, which may precede this start."""
         instances = catalog.troubled(self._engine.node.name)[service]
         if service in self._served or not all(map(has_left, instances)):
             return noticed_at
-        leaves = (member.since for similar in instances for member in catalog.members(similar.names))
-        return min(noticed_at, max(leaves, default=noticed_at))
+        leaves = [member.since for similar in instances for member in catalog.members(similar.names)]
+        departures = self._engine.node.departures  # A member that is no longer listed may have outlasted the others.
+        others = [one.since for one in departures if any(said.service == service for said in services_of(one))]
+        return min(noticed_at, max(leaves + others, default=noticed_at))
 
     def _start_of(self, similar: SimilarInstances[Member]) -> float:
         """Return when the trouble with some instances began. An outage began only when the last instance was lost."""

@@ -88,11 +88,11 @@ def beginnings(document: dict) -> Iterator[Statement]:
     for title, line in pairwise(document["text"].splitlines()):
         if began := re.match(rf" +began {_TIME}", line):
             found = [*_beginnings(title, _unix_time(began), f"{title} {line.strip()}")]
-            # What fails again and again dates from the first time, and in any state.
+            # A new state of an instance has its own start. A check that keeps failing dates from the first time.
             for one in found[:1] if " (was: " not in title else ():
                 is_check = one.condition[0] in ("warning", "critical") and "keeps happening" in title
-                coarse = "check" if is_check else "failing" if one.condition[0] == "not serving" else "refusing"
-                yield one._replace(alternative=(coarse, one.condition[1]))
+                state = "check" if is_check else "gone" if "its member has" in title else "failing"
+                yield one._replace(alternative=(state, found[-1].condition[1]))
     lasted = re.search(r"(web|db) is available.* lasted (?:(\d+)m)?(?:(\d+)s)?$", document["summary"])
     # `ended` is that of the whole incident, of which an update may have told a later end.
     if lasted and f"The incident lasted {lasted[0].rpartition(' ')[2]}," in document["text"]:
