@@ -32,6 +32,18 @@ def start_quadlets(web1, **rest):
     web1.run(f"systemctl daemon-reload; systemctl start {' '.join(rest)}")
 
 
+def suspend_crash_loops(web1, *units):
+    """Let the units wait for their next restart for good.
+
+    If a unit ends while it starts, systemd kills Podman midway. That leaves a container behind, or damages the storage.
+    """
+    for unit in units:
+        web1.write(f"/etc/systemd/system/{unit}.service.d/wait.conf", "[Service]\nRestartSec=1h\n")
+    web1.run("systemctl daemon-reload")
+    for unit in units:
+        web1.wait(f"systemctl show -P SubState {unit} | grep -x auto-restart", WITHIN_S)
+
+
 def test_a_bad_update_of_a_quadlet_alerts_and_ordinary_work_does_not(machines):
     web1, lb = machines
     updated = {"web": "", "always": "[Service]\nRestart=always", "slowly": "[Service]\nRestart=always\nRestartSec=5"}
@@ -57,7 +69,9 @@ def test_a_bad_update_of_a_quadlet_alerts_and_ordinary_work_does_not(machines):
     assert "no database" in web1.run("journalctl -eu web.service")
 
     # Neither a restart of the programs nor a mistake in the repair ends the outage.
-    web1.run("systemctl restart gossipd-containers@podman gossipd; systemctl stop slowly")
+    web1.run("systemctl restart gossipd-containers@podman gossipd")
+    suspend_crash_loops(web1, "always", "slowly")
+    web1.run("systemctl stop slowly")
     web1.run(f"echo Mistake=1 >>{QUADLETS}/web.container; rm {QUADLETS}/always.container; systemctl daemon-reload")
     wait_for_states(lb, web="exited", **left)
     podman.build(web1, "1")

@@ -15,7 +15,7 @@ import pytest
 
 from gossipd.config.service_lists import PROBLEMS_MAX
 from gossipd.containers import engine, main
-from gossipd.containers.engine import OWNERS_MAX, REINSPECT_S, RESPONSE_BYTES_MAX, Engine
+from gossipd.containers.engine import MESSAGE_LENGTH_MAX, OWNERS_MAX, REINSPECT_S, RESPONSE_BYTES_MAX, Engine
 from gossipd.containers.main import REFRESH_S, ROLLOUT_S, Output
 from gossipd.files.permissions import ACL_ATTRIBUTE
 from tests.support.container_engine import PROGRAM, StandInEngine, container, sharing, unlabelled
@@ -89,6 +89,8 @@ def test_a_lost_event_leaves_no_ghost(host, left):
     ("response", "padding", "reason"),
     [
         (b"HTTP/1.1 500 \r\n\r\n[]", 0, "HTTP status 500"),
+        (b'HTTP/1.1 500 \r\n\r\n{"message": "45a9 is not known"}', 0, "500: 45a9 is not known; check"),
+        (b'HTTP/1.1 500 \r\n\r\n{"message": "%b"}' % (b"x" * 999), 0, f"500: {'x' * MESSAGE_LENGTH_MAX}; check"),
         (b"HTTP/1.1 200 \r\n\r\n[1]", 0, "not that of Docker"),
         (b"SSH-2.0\r\n", 0, "not that of Docker"),
         (b"HTTP/1.1 200 \r\n\r\n[]", RESPONSE_BYTES_MAX, "larger than 16 MiB"),
@@ -121,6 +123,7 @@ def test_a_container_that_cannot_be_inspected_affects_no_other(host):
     host.docker.damaged = {"web-1", "web-2"}
     host.docker.change("start", container("web-2", ports={80: 2}))
     host.docker.change("start", container("web-3", ports={80: 3}))
+    assert host.update(REINSPECT_S) == ([32768, 3], [])  # Podman fails in this way for one that it has just removed.
     ports, [problem] = host.update(REINSPECT_S)
     assert ports == [32768, 3] and problem.startswith("container web-2 is not announced: the engine cannot inspect")
 
