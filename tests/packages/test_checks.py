@@ -283,7 +283,11 @@ def test_each_failure_has_one_alert_and_one_all_clear_through_a_deploy_and_a_reb
         web1.wait("! gossipctl alert ready", SOON_S)
         assert not beats_until(web3, "failed")
         assert "KEY" not in "".join(fleet.on_each("journalctl -u gossipd -u gossipd-handlers"))
-    assert [mail.subject.partition(":")[0] for mail in fleet.unread()] == ["All clear"] * alerts, fleet.mails()
+    endings = fleet.unread()
+    assert len(endings) == alerts, fleet.mails()
+    for mail in endings:  # An incident may end a moment before a newer one of its member, and is then not all clear.
+        has_successor = "What remains of this trouble" in mail.text and "alerts can be sent again" not in mail.news
+        assert mail.subject.startswith("Update: " if has_successor else "All clear: "), endings
     assert SECRET not in str(fleet.mails())
 
 
