@@ -39,7 +39,9 @@ FOLDER_LIMITS_S = {"tests/packages/": 900, "tests/soak/": 3600, "tests/vm/": 180
 FIRST = (
     "tests/interop/",
     "tests/packages/test_readme.py",
+    "tests/packages/test_night.py",
     "tests/packages/test_commands.py",
+    "tests/packages/test_container_crashes.py",
     "tests/packages/test_pages.py",
     "tests/packages/test_resolvers.py",
     "tests/packages/test_packages.py",

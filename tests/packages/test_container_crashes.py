@@ -33,7 +33,7 @@ def start_quadlets(web1, **rest):
 
 
 def suspend_crash_loops(web1, *units):
-    """Let the units wait for their next restart for good.
+    """Let the units wait for their next restart for good, unless they have reached their start limit.
 
     If a unit ends while it starts, systemd kills Podman midway. That leaves a container behind, or damages the storage.
     """
@@ -41,7 +41,7 @@ def suspend_crash_loops(web1, *units):
         web1.write(f"/etc/systemd/system/{unit}.service.d/wait.conf", "[Service]\nRestartSec=1h\n")
     web1.run("systemctl daemon-reload")
     for unit in units:
-        web1.wait(f"systemctl show -P SubState {unit} | grep -x auto-restart", WITHIN_S)
+        web1.wait(f"systemctl show -P SubState {unit} | grep -xE 'auto-restart|failed'", WITHIN_S)
 
 
 def test_a_bad_update_of_a_quadlet_alerts_and_ordinary_work_does_not(machines):
@@ -79,6 +79,7 @@ def test_a_bad_update_of_a_quadlet_alerts_and_ordinary_work_does_not(machines):
     wait_for_states(lb, web="up", **left)
 
 
+@pytest.mark.soak
 def test_a_deleted_quadlet_is_not_missing_after_a_boot_and_a_dismissal_ends_all_waiting(machines):
     web1, lb = machines
     start_quadlets(web1, web=AT_BOOT, deleted=AT_BOOT)

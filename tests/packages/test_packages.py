@@ -184,6 +184,7 @@ def test_the_packages_ship_nothing_by_accident(packages):
     assert [path for path in paths if not re.fullmatch("|".join(SHIPPED), path)] == []
 
 
+@pytest.mark.soak
 def test_lintian_finds_no_error(packages):
     done = subprocess.run(["lintian", "--info", *ROOT.glob("dist/*.deb")], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -157,7 +157,7 @@ def test_the_page_has_a_place_for_each_table(name):
     assert "\nnew results\n" in with_results(page_of(name).read_text(), name, "new results")
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_benchmark_of_a_large_cluster_sees_only_whole_lists(monkeypatch):
     monkeypatch.setattr(large, "SETTLE_S", 0.0)
     table = large.large_cluster_table(600)

@@ -18,6 +18,7 @@ from gossipd.daemon.net.interfaces import address_on_interface, ipv4_addresses_w
 from tests.support.bridge import FIND_S, Bridge, discovered, seen
 from tests.support.processes import wait_until, wait_until_all_alive, wait_until_all_see
 from tests.support.require import need_iptables
+from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
 
@@ -130,7 +131,7 @@ def two_places() -> list[BoundLink]:
     return places()
 
 
-@pytest.mark.parametrize("other", [Bridge.gossipd, Bridge.serf])
+@pytest.mark.parametrize("other", [Bridge.gossipd, *sized([], [Bridge.serf])])
 @pytest.mark.parametrize("family", [{"ipv6": False}, {"ipv4": False}], ids=["ipv4", "ipv6"])
 def test_a_node_whose_announcements_are_lost_finds_others_through_firewalls(lab, other, family):
     need_iptables("discovery behind a firewall")

@@ -11,11 +11,12 @@ import pytest
 
 from tests.support.require import ROOT, need, need_netns, need_program
 from tests.support.resolvers import LISTED, NEW, OLD
+from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("kind", ["glibc", "nscd", "resolved", "nss-resolve"])
+@pytest.mark.parametrize("kind", ["glibc", "nss-resolve", *sized([], ["nscd", "resolved"])])
 def test_no_failure_changes_the_address_while_running_or_after_a_restart(kind):
     what = f"lookups through {kind}"
     need_netns(what)

@@ -24,6 +24,7 @@ from tests.processes.fresh import SOON_S, USERS, WHAT, Fresh
 from tests.support.netns import Network
 from tests.support.processes import ROOT, Lab, wait_until
 from tests.support.require import need, need_netns, need_program
+from tests.support.slow import sized
 
 pytestmark = pytest.mark.slow
 
@@ -535,7 +536,7 @@ def test_the_template_alone_refuses_to_replace_etc_hosts(machine):
 AS_MUNIN = "setpriv --reuid munin --regid munin --clear-groups /usr/share/munin"
 
 
-@pytest.mark.parametrize("directory", ["/etc/munin/munin-conf.d", "/etc/munin/conf.d"])
+@pytest.mark.parametrize("directory", ["/etc/munin/munin-conf.d", *sized([], ["/etc/munin/conf.d"])])
 def test_munin_fetches_from_the_members_whatever_its_directory_is_called(machine, directory):
     edit(
         machine,
