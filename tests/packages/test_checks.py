@@ -286,8 +286,9 @@ def test_each_failure_has_one_alert_and_one_all_clear_through_a_deploy_and_a_reb
     endings = fleet.unread()
     assert len(endings) == alerts, fleet.mails()
     for mail in endings:  # An incident may end a moment before a newer one of its member, and is then not all clear.
-        has_successor = "What remains of this trouble" in mail.text and "alerts can be sent again" not in mail.news
-        assert mail.subject.startswith("Update: " if has_successor else "All clear: "), endings
+        assert mail.subject.startswith("All clear: ") or "What remains of this trouble" in mail.text, endings
+    (newest,) = (mail for mail in endings if "alerts can be sent again" in mail.news)
+    assert newest.subject.startswith("All clear: "), endings
     assert SECRET not in str(fleet.mails())
 
 

@@ -89,7 +89,7 @@ def test_a_lost_event_leaves_no_ghost(host, left):
     ("response", "padding", "reason"),
     [
         (b"HTTP/1.1 500 \r\n\r\n[]", 0, "HTTP status 500"),
-        (b'HTTP/1.1 500 \r\n\r\n{"message": "45a9 is not known"}', 0, "500: 45a9 is not known; check"),
+        (b'HTTP/1.1 500 \r\n\r\n{"message": "45a9 is not known\\u0000"}', 0, r"500: 45a9 is not known\x00;"),
         (b'HTTP/1.1 500 \r\n\r\n{"message": "%b"}' % (b"x" * 999), 0, f"500: {'x' * MESSAGE_LENGTH_MAX}; check"),
         (b"HTTP/1.1 200 \r\n\r\n[1]", 0, "not that of Docker"),
         (b"SSH-2.0\r\n", 0, "not that of Docker"),
@@ -126,6 +126,8 @@ def test_a_container_that_cannot_be_inspected_affects_no_other(host):
     assert host.update(REINSPECT_S) == ([32768, 3], [])  # Podman fails in this way for one that it has just removed.
     ports, [problem] = host.update(REINSPECT_S)
     assert ports == [32768, 3] and problem.startswith("container web-2 is not announced: the engine cannot inspect")
+    host.restart()
+    assert problem in host.update()[1]
 
 
 def test_a_container_that_cannot_be_inspected_after_its_end_has_exited(host):
