@@ -77,7 +77,7 @@ _FOREIGN_KEYS = {
         ),
     },
     JOB: {
-        f"{_COMMAND} execstart": "did you mean run?",
+        "args cmd command exec script execstart": "did you mean run?",
         f"{_SCHEDULE} interval every": 'did you mean schedule? It is written as in crontab(5), such as "*/5 * * * *"',
         "tz crontz zone": "did you mean timezone?",
         "overdue": "a [[job]] is a trouble as soon as it misses a due time, so remove this key",
@@ -85,7 +85,11 @@ _FOREIGN_KEYS = {
         "once": "a [[job]] always runs on one member, so remove this key; name says which jobs are the same",
         "unique": "a [[job]] always runs once for each due time, so remove this key",
         "signers queue after remind updates unsafenames": "only a [[handler]] can have this key",
-        "persistent": "a due time that has passed is always made up for with one run, so remove this key",
+        "persistent": "did you mean catch_up?",
+        "retries retry attempts": "write retries into run, as in: backup || { sleep 60; backup; }",
+        "delay randomdelay randomizeddelaysec jitter": "begin run with a delay, as in: sleep $(shuf -i 0-600 -n 1);",
+        "enabled enable disabled paused": "to skip runs for a while, run: gossipctl jobs pause NAME --for 3h",
+        "shell interpreter": "to choose the interpreter, begin run with a line such as #!/bin/bash",
     },
 }
 """Keys that users bring from Consul, Kubernetes, Docker, Monit and Nagios, where the most similar key would mislead.

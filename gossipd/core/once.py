@@ -9,6 +9,8 @@ too. No message is sent, so the members may disagree. The rules make them err to
 
 * A node always counts itself. It counts another candidate only if that was one before the event happened, and has not
   stopped since. A member that arrives later never learns of the event.
+* A candidate that has the name in its list of jobs (core/jobs/lists.py) instead of the tag follows all others, which
+  may not know about it.
 * A member is the last choice for its own join or departure.
 * Each member of a member event is decided separately, because every node groups them differently.
 
@@ -106,6 +108,7 @@ class _Candidate:
 
     arrived: float  # It has been a candidate since this time, except for failures and restarts.
     since: float  # It has been one without interruption since this time. This is inf while it is stopped or gone.
+    has_tag: bool = True
 
 
 @dataclass(slots=True)
@@ -138,15 +141,15 @@ class Once:
         self._joined_at: dict[str, float] = {}  # Events are coalesced, so they may come seconds after these times.
         self._updated_at: dict[str, float] = {}
         self._suspected_at: dict[str, float] = {}  # This has only members that have departed.
+        self._lists_version = node.jobs.lists.version
         self._events = 0
         self._deadline = inf
 
     def set_names(self, names: Iterable[str]) -> None:
         """Follow these `once` names from now on. The events that are held for any others are dropped."""
-        self._groups = {name: self._groups.get(name) or self._new_group(name) for name in names}
+        self._groups = {name: self._groups.get(name) or self._filled(_Group(name)) for name in names}
 
-    def _new_group(self, name: str) -> _Group:
-        group = _Group(name)
+    def _filled(self, group: _Group) -> _Group:
         for member in self._node.members():
             self._update_candidate(group, member, self._roster.is_active(member.name), -inf)
         return group
@@ -222,7 +225,8 @@ class Once:
     def _update_candidate(self, group: _Group, member: Member, is_live: bool, now: float) -> None:
         """Add a member to the ranking or remove it, according to its tags and to whether it `is_live`."""
         name = member.name
-        is_candidate = is_live and has_once_tag(member.meta, group.name)
+        has_tag = is_live and has_once_tag(member.meta, group.name)
+        is_candidate = has_tag or (is_live and self._node.jobs.lists.includes(member, group.name))
         position = _position(group, name)
         if is_candidate and position is None:
             insort(group.ranking, (to_bytes(name), name))
@@ -232,6 +236,8 @@ class Once:
             del group.ranking[position]
             group.records[name].since = inf
             self._review_soon(group, now)
+        if is_candidate:
+            group.records[name].has_tag = has_tag
 
     def _review_soon(self, group: _Group, now: float) -> None:
         """Make `advance` due if the group holds any events."""
@@ -245,6 +251,9 @@ class Once:
 
         Call `advance` first, so that earlier events that are due run before this one.
         """
+        if self._lists_version != self._node.jobs.lists.version:
+            self._lists_version = self._node.jobs.lists.version
+            self._groups = {name: self._filled(group) for name, group in self._groups.items()}
         group = self._groups[once]
         outcomes = []
         for item in self._split(event, now):
@@ -306,10 +315,13 @@ class Once:
         if isinstance(item.event, MemberEvent) and item.event.kind != MEMBER_UPDATE:
             subject = item.event.members[0].name
         own_name = self._node.name
+        listed = []
         for _, name in group.ranking:
             if name != subject and (name == own_name or _sees(group.records[name], item)):
-                return name
-        return own_name
+                if group.records[name].has_tag:
+                    return name
+                listed.append(name)
+        return listed[0] if listed else own_name
 
     # Held events
 

@@ -7,7 +7,7 @@ from time import localtime, strftime
 
 from gossipd.base.text import format_duration, printable, rfc3339
 from gossipd.client.records import Job, Silence
-from gossipd.model.health.silences import scope_text
+from gossipd.model.health.silences import paused_job, scope_text
 
 
 def silence_json(silence: Silence) -> dict[str, object]:
@@ -17,6 +17,7 @@ def silence_json(silence: Silence) -> dict[str, object]:
         "member": silence.member or None,
         "service": silence.service or None,
         "check": silence.check or None,
+        "paused_job": paused_job(silence.check) or None,
         "since": rfc3339(silence.since),
         "until": rfc3339(silence.until),
         "reason": silence.reason,

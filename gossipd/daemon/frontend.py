@@ -49,13 +49,13 @@ class Frontend:
         """Start joining the cluster. This is called once all subsystems are running."""
         daemon.tasks.start_loop(daemon.seeds.run)
 
-    def launcher(self, rpc_address: str) -> Launcher:
+    def launcher(self, rpc_address: str, side_path: str = "") -> Launcher:
         """Return the launcher for handlers: the handler service if the unit names its socket, otherwise this process.
 
         Handlers receive `rpc_address` in their environment, so that they can run gossipctl.
         """
         path = os.environ.get("GOSSIPD_HANDLERS", "")
-        return ServiceLauncher(path, rpc_address) if path else LocalLauncher(rpc_address)
+        return ServiceLauncher(path, rpc_address) if path else LocalLauncher(rpc_address, side_path)
 
     async def run_signals(self, daemon: Backend, signals: AsyncIterator[int]) -> None:
         """Handle signals until cancelled."""

@@ -44,6 +44,7 @@ ERROR_S = SKEW_S + SAME_TIME_S + 1
 LEAD_S = 60.0  # The cluster runs from this long before a due time.
 ALERT_S = 60.0  # It takes at most this long to notice a departure and to send a message.
 CALM_S = GRACE_S + 30  # A false miss would have been reported by then.
+SKIPPED = "has skipped a run"
 FAULTS = ("crash", "reboot", "restart", "power", "vacancy", "split")
 
 
@@ -52,10 +53,11 @@ class Timetable(NamedTuple):
     zone: str
     at: time
     day: int = 0  # The day of the month, or 0 for Monday to Friday.
+    catch_up: bool = False
 
     def handler(self):
         days = f"{self.day} * *" if self.day else "* * 1-5"
-        return scheduled(f"{self.at.minute} {self.at.hour} {days} {self.zone}", self.name)
+        return scheduled(f"{self.at.minute} {self.at.hour} {days} {self.zone}", self.name, self.catch_up)
 
     def due_times(self, first, last):
         """Return the Unix times. A time that the clocks skip is due when they do so, and a repeated one only once."""
@@ -73,11 +75,11 @@ class Timetable(NamedTuple):
 JOBS = (
     # Depending on the season, one, two or all of these are due together.
     Timetable("berlin", "Europe/Berlin", time(18, 30)),
-    Timetable("newyork", "America/New_York", time(12, 30)),
+    Timetable("newyork", "America/New_York", time(12, 30), catch_up=True),
     Timetable("sydney", "Australia/Sydney", time(4, 30)),
     # In 2027, each of these meets a change of the clocks.
     Timetable("berlin-m", "Europe/Berlin", time(2, 30), day=28),
-    Timetable("newyork-m", "America/New_York", time(1, 30), day=7),
+    Timetable("newyork-m", "America/New_York", time(1, 30), day=7, catch_up=True),
     Timetable("sydney-m", "Australia/Sydney", time(2, 30), day=4),
 )
 
@@ -172,6 +174,18 @@ class Year:
 
     async def _judge_due_job(self, name, due, fault, runs, alerts, story):
         at = due - self._start
+        catches_up = next(one.catch_up for one in JOBS if one.name == name)
+        if not runs:
+            assert not catches_up and fault.begins_s + fault.lasts_s > GRACE_S - 2 * ERROR_S, story
+            assert fault.kind in ("power", "vacancy") or (fault.kind == "split" and fault.leaves_no_runner), story
+            assert self.cluster.states(name) == {"missed"} and alerts, story
+            # A job has one trouble, so the alert for its lack of members lasts instead of a second one.
+            assert all(SKIPPED in why or _is_vacancy(why, fault) for _, why in alerts), story
+            assert await self.cluster.dismiss(self._rng.choice(MEMBERS), name) == [name], story
+            await trio.sleep(ALERT_S)
+            self.totals["skipped runs"] += 1
+            return
+        assert catches_up or runs[-1].start - at <= GRACE_S + ERROR_S, story
         assert 1 <= len(runs) <= (2 if fault.kind == "split" else 1), story
         assert all(datetime.fromisoformat(run.stdin.decode().strip()).timestamp() == due for run in runs), story
         delay_s = runs[0].start - at

@@ -254,7 +254,7 @@ class _Frontend(Frontend):
         self._site = site
         self.started = trio.Event()
 
-    def launcher(self, rpc_address: str) -> Launcher:
+    def launcher(self, rpc_address: str, side_path: str) -> Launcher:
         return self._site.scripts
 
     def on_started(self, daemon: Backend) -> None:

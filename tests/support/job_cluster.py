@@ -21,6 +21,7 @@ from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.rpc.jobs import job_records
 from gossipd.daemon.state import record_file
 from gossipd.model.members.stops import StopKind
+from gossipd.model.services.tags import JOB_MARK
 from tests.support.memory import MemoryNetwork
 from tests.support.virtual import call_without_thread
 from tests.unit.daemon.handlers.support import FakeLauncher, Script, table
@@ -34,12 +35,12 @@ def job(name="backup", overdue_s=0.0):
     return table(name, ("user", name), once=name, unique=True, timeout_s=600.0, overdue_s=overdue_s)
 
 
-def scheduled(schedule="*/5 * * * * UTC", name="backup"):
-    return replace(job(name), schedule=schedule, timeout_s=12 * 3600.0)
+def scheduled(schedule="*/5 * * * * UTC", name="backup", catch_up=False):
+    return replace(job(name), schedule=schedule, timeout_s=12 * 3600.0, catch_up=catch_up)
 
 
 def _tags(handlers):
-    return {f"once:{handler.once}": "yes" for handler in handlers}
+    return {f"once:{handler.once}": JOB_MARK if handler.unique else "yes" for handler in handlers}
 
 
 class Process(Daemon):

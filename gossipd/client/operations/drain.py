@@ -21,7 +21,7 @@ from gossipd.client.operations.reconnection import reconnect
 from gossipd.client.serf_errors import are_tags_full, is_broadcast_timeout
 from gossipd.client.services import list_instances, services_in
 from gossipd.errors import GossipdError
-from gossipd.model.services.tags import DRAIN_ALL, ONCE_PREFIX, YES, ServiceState
+from gossipd.model.services.tags import DRAIN_ALL, JOBS_TAG, ONCE_PREFIX, YES, ServiceState
 
 POLL_INTERVAL_S = 0.2  # how often `undrain` asks whether the services are up
 RESTART_WAIT_S = 10.0  # how long to wait for a daemon that restarts during the operation
@@ -143,6 +143,8 @@ def undrain(
 
 
 def _has_jobs(client: Client, daemon: DaemonState) -> bool:
+    if JOBS_TAG in daemon.tags:
+        return True
     return daemon.is_gossipd and any(ONCE_PREFIX + job.name in daemon.tags for job in client.jobs())
 
 

@@ -20,7 +20,7 @@ from gossipd.client.blocking import Client, Member
 from gossipd.client.daemon_state import DaemonState
 from gossipd.client.operations.query_progress import AwaitedJob, Obstacle, Unready
 from gossipd.client.records import Job
-from gossipd.model.services.tags import DRAIN_ALL, ONCE_PREFIX, YES
+from gossipd.model.services.tags import DRAIN_ALL, JOBS_TAG, ONCE_PREFIX, YES
 
 DUE_SOON_S = 15.0
 START_DELAY_S = 10.0  # Due times are whole minutes, so these two leave 35 s of each minute free.
@@ -73,4 +73,5 @@ def _possible_runners(job: str, alive: list[Member], shutting_down: Container[st
             runners.append(member.name)
             if member.shown_status == "alive" and member.name not in shutting_down:
                 return runners
-    return runners + [member.name for member in candidates[:1]]
+    listed = [member.name for member in alive if JOBS_TAG in member.tags]  # Their tags do not say which jobs they have.
+    return runners + listed + [member.name for member in candidates[:1]]

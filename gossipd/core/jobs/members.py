@@ -7,7 +7,7 @@ from math import inf
 
 from gossipd.base.text import to_bytes
 from gossipd.core.jobs.table import JobTable
-from gossipd.core.serf.tags import decode_tags, has_once_tag
+from gossipd.core.serf.tags import decode_tags, has_once_tag, job_list_id
 from gossipd.core.swim.table import Member
 from gossipd.model.services.tags import ONCE_PREFIX, YES
 
@@ -15,33 +15,47 @@ OBSERVE_S = 10.0  # While there are jobs, `observe` must be called at least this
 STALL_S = 60.0  # After a longer gap, what this node knows may be out of date.
 
 
-def has_job(member: Member, name: str) -> bool:
-    """Return True if a member, whether alive or not, announces a job and has not left for good."""
-    return (member.status != "left" or bool(member.stop)) and has_once_tag(member.meta, name)
-
-
 class JobMembers:
     def __init__(self, table: JobTable, members: Callable[[], Iterable[Member]], version: Callable[[], int]) -> None:
         self._table = table
         self._members = members
         self._version = version
+        self._tagged: dict[str, list[str]] = {}  # The live members, by their tags.
+        self._with_lists: list[Member] = []
         self._live: dict[str, list[str]] = {}
-        self._live_version = -1
+        self._live_version = -1, -1
         self._steady: dict[str, tuple[bool, float]] = {}  # Whether a job has live members, and since when.
         self._observed_at = -inf
 
+    def has_job(self, member: Member, name: str) -> bool:
+        """Return True if a member, whether alive or not, announces a job and has not left for good.
+
+        One whose list has not arrived counts, so that it is asked before a run.
+        """
+        is_announced = has_once_tag(member.meta, name) or self._table.lists.includes(member, name) is not False
+        return is_announced and (member.status != "left" or bool(member.stop))
+
     def live(self, name: str) -> list[str]:
         """Return the live members with a job, in the order of core/once.py."""
-        if self._live_version != self._version():
-            self._live_version = self._version()
-            self._live = {}
-            prefix = ONCE_PREFIX.encode()
-            members = (one for one in self._members() if prefix in one.meta and one.status == "alive")
-            for member in sorted(members, key=lambda one: to_bytes(one.name)):
-                for key, value in decode_tags(member.meta).items():
-                    if key.startswith(ONCE_PREFIX) and value == YES:
-                        self._live.setdefault(key, []).append(member.name)
-        return self._live.get(ONCE_PREFIX + name, [])
+        if self._live_version != (version := (self._version(), self._table.lists.version)):
+            self._live_version = version
+            self._read_members()
+        if name not in self._live:
+            listed = [one.name for one in self._with_lists if self.has_job(one, name)]
+            self._live[name] = [*dict.fromkeys(self._tagged.get(ONCE_PREFIX + name, []) + listed)]
+        return self._live[name]
+
+    def _read_members(self) -> None:
+        prefix = ONCE_PREFIX.encode()
+        members = [one for one in self._members() if prefix in one.meta and one.status == "alive"]
+        members.sort(key=lambda one: to_bytes(one.name))
+        self._with_lists = [one for one in members if job_list_id(one.meta)]
+        self._live = {}
+        self._tagged = {}
+        for member in members:
+            for key, value in decode_tags(member.meta).items():
+                if key.startswith(ONCE_PREFIX) and value == YES:
+                    self._tagged.setdefault(key, []).append(member.name)
 
     def observe(self, now: float) -> None:
         self._steady = {name: self._steady_state(name, now) for name in self._table.names()}

@@ -3,8 +3,9 @@
 Theory of operation
 -------------------
 
-A job has one due time in the whole cluster, `Due` in the job table. It moves on only after a start, so it is not lost
-in a restart, a suspension or a step of a clock. Due times that pass meanwhile share one late run.
+A job has one due time in the whole cluster, `Due` in the job table. It moves on only after a start or a skip, so it is
+not lost in a restart, a suspension or a step of a clock. Of the due times that pass meanwhile, only the last counts. It
+is skipped if it is over GRACE_S ago, unless the job catches up. One in a pause is dropped without a trace.
 
 A run is a local event whose payload is its due time, so the claim of record.py lets only one member start it. The
 members with the job act one after the other, so the second takes over whatever has kept the first.
@@ -25,9 +26,10 @@ from gossipd.base.text import rfc3339
 from gossipd.core.events import UserEvent
 from gossipd.core.jobs.record import payload_digest
 from gossipd.core.jobs.requests import unsuccessful
-from gossipd.core.jobs.states import member_or_departed
-from gossipd.core.jobs.table import SAME_TIME_S, Due, JobState
+from gossipd.core.jobs.states import member_or_departed, pause_of
+from gossipd.core.jobs.table import SAME_TIME_S, SECONDS_MAX, Due, JobState, Skip
 from gossipd.core.node import Node
+from gossipd.model.health.jobs import GRACE_S
 
 TURN_S = 10.0  # Each member with the job waits this much longer than the one before it.
 TURNS_MAX = 5  # Further members act together, so that they still do so before a start counts as missed.
@@ -41,12 +43,14 @@ class Calendar(NamedTuple):
 
     next_due: Callable[[float], int]
     last_due: Callable[[float], int]
+    catches_up: bool = False
 
 
 class Step(NamedTuple):
     """What a member has to do now."""
 
     due: Due | None = None  # Enter this into the table.
+    skip: Skip = Skip()  # Enter this with it.
     event: UserEvent | None = None  # Queue a run for this.
     pause_s: float = inf  # Ask again after this time, or when the job or the members change.
 
@@ -61,13 +65,16 @@ def is_running(node: Node, state: JobState, now: float) -> bool:
     return member is not None and (member.status not in ("failed", "left") or now < member.since + RUNNER_AWAY_S)
 
 
-def is_outdated(node: Node, name: str, event: UserEvent, now: float) -> bool:
-    """Return True if a run that has waited must not start. The first for an event that a member has sent always may."""
+def is_outdated(node: Node, name: str, event: UserEvent, earliest: int, now: float) -> bool:
+    """Return True if a run that has waited must not start. The first for an event that a member has sent always may.
+
+    `earliest` is that of this member's planner, which queues a run for a due time again if it is still owed.
+    """
     state = node.jobs.get(name, now)
     if event.ltime:
         return bool(event.attempt) and payload_digest(event) not in unsuccessful(state)
-    is_passed = event.attempt in (0, state.due.attempt) and (event.payload or b"") < rfc3339(state.due.at).encode()
-    return is_passed or is_running(node, state, now)
+    is_passed = (event.payload or b"") < rfc3339(max(state.due.at, earliest)).encode()
+    return (is_passed and event.attempt in (0, state.due.attempt)) or is_running(node, state, now)
 
 
 def resignation(due: Due) -> Due:
@@ -81,6 +88,8 @@ class Planner:
         self._node = node
         self._name = name
         self._has_started = has_started
+        self.earliest = SECONDS_MAX  # According to the last step, no run may start for a due time before this one.
+        self.owed_at = inf  # The due time for which it has found that a run can start.
         self._waiting: tuple[object, float] | None = None  # What needs doing, and since when.
         self._last_planner = "", -inf  # The last one that was alive, and when.
 
@@ -94,20 +103,29 @@ class Planner:
         is_planner = has_planner and due.member == node.name
         has_own_time = is_planner or agrees or not has_planner
         clock = wall_time if has_own_time else due.at + due.late_s
-        owed = self._owed(calendar, due, clock)
+        owed_at = self._owed_at(calendar, due, clock)
+        is_paused = any(pause_of(node, self._name, at) for at in (now, now - (clock - owed_at)))
+        is_too_late = 0 < owed_at < clock - GRACE_S and not calendar.catches_up
+        owed = None if not owed_at or is_paused or is_too_late else self._event(due, owed_at)
+        self.earliest = SECONDS_MAX if owed_at and not owed else owed_at
+        self.owed_at = owed_at if owed and not is_running(node, state, now) else inf
         at, attempt = (due.at, due.attempt) if owed else self._upcoming(calendar, due, clock)
         rank = members.index(node.name) if node.name in members else TURNS_MAX
         turn_s = min(rank, TURNS_MAX) * TURN_S
 
-        if (at, attempt) != (due.at, due.attempt) or not has_planner or (is_planner and not agrees):
+        # Only the planner changes a time ahead, or members with different versions of tzdata would take turns at it.
+        has_changed = (at, attempt) != (due.at, due.attempt) and (is_planner or self._is_over(due, clock))
+        if has_changed or not has_planner or (is_planner and not agrees):
             is_urgent = is_planner or not due.at or (at > due.at and state.start.member == node.name)
             if pause_s := self._wait_s(due.order, 0.0 if is_urgent else turn_s, now):
                 return Step(pause_s=pause_s)
             moved = _moved(due, node.name if has_own_time else due.member, at, calendar.next_due(at) - at, clock)
-            return Step(due=moved._replace(attempt=attempt), pause_s=0.0)
-        if not owed or is_running(node, state, now):
+            is_news = is_too_late and not (is_paused or state.has_skipped)
+            skip = Skip(state.start.order, owed_at, member=node.name) if is_news else Skip()
+            return Step(due=moved._replace(attempt=attempt), skip=skip, pause_s=0.0)
+        if self.owed_at == inf:
             self._waiting = None
-            return Step(pause_s=inf if owed else at - clock)
+            return Step(pause_s=inf if owed else due.at - clock)
         pause_s = self._wait_s((at,), turn_s, now)
         return Step(pause_s=pause_s) if pause_s else Step(event=owed)
 
@@ -122,12 +140,15 @@ class Planner:
     def _event(self, due: Due, at: int) -> UserEvent:
         return due_event(self._name, at, due.attempt if at == due.at else 0)
 
-    def _owed(self, calendar: Calendar, due: Due, clock: float) -> UserEvent | None:
-        """Return the event for which a run is needed now."""
+    def _is_over(self, due: Due, clock: float) -> bool:
+        return due.at <= clock or self._has_started(self._event(due, due.at))
+
+    def _owed_at(self, calendar: Calendar, due: Due, clock: float) -> int:
+        """Return the last due time if it has passed without a run, and otherwise 0."""
         if not 0 < due.at <= clock:
-            return None
-        event = self._event(due, max(calendar.last_due(clock), due.at))  # An edit does not cancel a run that is due.
-        return None if self._has_started(event) else event
+            return 0
+        at = max(calendar.last_due(clock), due.at)  # An edit does not cancel a run that is due.
+        return 0 if self._has_started(self._event(due, at)) else at
 
     def _upcoming(self, calendar: Calendar, due: Due, clock: float) -> tuple[int, int]:
         """Return the next due time that needs a run, and its attempt. Some have had one if the clock has gone back."""

@@ -7,12 +7,13 @@ State      Condition                                                        Aler
 no member  No live member has had the job for a while.                      begins
 no result  The member of the open run is lost, or a run was recorded so.    begins
 failed     No success or dismissal has made up for a failure.               begins
-missed     The due time has passed by more than a start needs to be known.  begins
+missed     A start is later than it needs to be known, or a run was skipped. begins
 overdue    The wait for a success has passed its limit.                     begins
 unknown    The member of the open run is not alive.                         stays
 the rest   running, dismissed, succeeded, not run                           ends
 
-A miss is never recorded, so the mistake of a member that was cut off cannot spread. While it is too early to tell
+A delay is never recorded, and any later start outdates a skip, so the mistake of a member that was cut off cannot
+spread. A paused job is neither late nor in need of a member. While it is too early to tell
 whether `no member` or `missed` applies, as after a restart, an alert stays too.
 """
 
@@ -23,7 +24,6 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from gossipd.base.text import format_duration
-from gossipd.core.jobs.members import has_job
 from gossipd.core.jobs.requests import owed_labels, payloads_without
 from gossipd.core.jobs.table import JUST_NOW, Dismissal, JobState, Reset, Result, Wait, time_of
 from gossipd.core.node import Node
@@ -31,7 +31,9 @@ from gossipd.core.serf.members.departures import Stage
 from gossipd.core.swim.push_pull import periodic_interval_s
 from gossipd.core.swim.table import Member
 from gossipd.model.health.advice import Advice, AdvicePart, advise, command
+from gossipd.model.health.checks import silence_alias
 from gossipd.model.health.jobs import GRACE_S, LAST_RUN, NO_RESULT, TROUBLED, JobStatus
+from gossipd.model.health.silences import PAUSE, Silence
 from gossipd.model.health.troubles import Trouble, TroubleCause
 from gossipd.model.members.stops import StopKind
 
@@ -66,7 +68,15 @@ def member_or_departed(node: Node, name: str) -> Member | None:
 
 def other_members_with(node: Node, name: str) -> list[Member]:
     """Return the other members with a job, unless they have left for good."""
+    has_job = node.job_members.has_job
     return [one for one in (*node.members(), *node.unlisted()) if one.name != node.name and has_job(one, name)]
+
+
+def pause_of(node: Node, name: str, moment: float) -> Silence | None:
+    """Return the pause of a job that covers a moment in monotonic seconds. One that was ended covers none."""
+    alias = silence_alias(PAUSE + name)
+    pauses = [one for one in node.silences.active(moment) if one.service == alias and one.since <= moment]
+    return pauses[-1] if pauses else None
 
 
 def lost_since(node: Node, state: JobState, wall_time: float, now: float) -> float | None:
@@ -110,17 +120,18 @@ class _Case:
         self.running_on = state.start.member if state.is_open and node.host.is_active(state.start.member) else ""
         self._grace_s = _grace_s(node)
         self._delay_s = state.due.late_s - state.due.excused_s if state.schedule.text and state.due.at else 0.0
-        self.is_delayed = self._delay_s > self._grace_s
+        self._is_paused = bool(pause_of(node, name, now))
+        is_excused = self._is_paused or pause_of(node, name, now - state.due.late_s)
+        self.is_delayed = self._delay_s > self._grace_s and not is_excused
 
     def no_member(self) -> Judgement | None:
         node, name, now = self._node, self._name, self._now
         vacant_s = node.job_members.steady_s(name, now)
-        if self.members or vacant_s < GRACE_S:
+        if self.members or vacant_s < GRACE_S or self._is_paused:
             return None
         departed = other_members_with(node, name)
         is_doubtful = any(_may_be_well(node, one, now) for one in departed)
-        reboots = (one for one in departed if one.stop == StopKind.REBOOT)
-        is_rebooting = any(now < one.since + one.last_stop.timeout_s for one in reboots)
+        is_rebooting = not node.host.missed_departures.maybe_booting(now).isdisjoint(one.name for one in departed)
         if not self.is_delayed and (is_rebooting or (is_doubtful and vacant_s < CUT_OFF_GRACE_S)):
             return None
         last = max(departed, key=lambda one: one.since).name if departed else ""
@@ -151,6 +162,15 @@ class _Case:
             again = advise("send that event again")
         remedy = advise(*self._output_advice(failure.member), *again)
         return self._trouble(status, failure.member, since, reason, remedy)._replace(payloads=owed)
+
+    def skipped(self) -> Judgement | None:
+        if not self.state.has_skipped:
+            return None
+        skip = self.state.skip
+        member = self.running_on or (self.members[0] if self.members else skip.member)
+        reason = f"the job {self._name} has skipped a run that could not start at its due time"
+        remedy = advise("to run it now, run:", self._run_command())
+        return self._late(JobStatus.MISSED, member, self._now - max(self._wall_time - skip.at, 0.0), reason, remedy)
 
     def missed(self) -> Judgement | None:
         node = self._node
@@ -195,7 +215,7 @@ class _Case:
     def _output_advice(self, name: str) -> Advice:
         member = member_or_departed(self._node, name)
         is_retired = member is None or (member.status == "left" and not member.stop)
-        return () if is_retired else advise(f"for its output, on {name}, run:", OUTPUT_COMMAND)
+        return () if is_retired else advise("for its output, run:", command(f"gossipctl jobs output {self._name}"))
 
     def _run_command(self) -> AdvicePart:
         return command(f"gossipctl jobs run {self._name}")
@@ -206,9 +226,10 @@ def judge(node: Node, name: str, wall_time: float, now: float) -> Judgement:
     case = _Case(node, name, wall_time, now)
     if not case.state.setup.is_active:
         return Judgement(JobStatus.NOT_RUN, is_settled=True)
-    judgement = case.no_member() or case.no_result() or case.failed() or case.missed() or case.overdue() or case.rest()
+    judgement = case.no_member() or case.no_result() or case.failed() or case.skipped()
+    judgement = judgement or case.missed() or case.overdue() or case.rest()
     is_settled = judgement.status not in (*TROUBLED, JobStatus.UNKNOWN) and bool(case.members) and not case.is_delayed
-    is_late = case.is_delayed or case.state.is_overdue
+    is_late = case.is_delayed or case.state.has_skipped or case.state.is_overdue
     return judgement._replace(running_on=case.running_on, is_late=is_late, is_settled=is_settled)
 
 
@@ -250,7 +271,9 @@ def dismissed(node: Node, state: JobState, wall_time: float, now: float, reset: 
         gap_s = min(max(due.gap_s, 1), EXCUSE_MAX_S)
         due = due._replace(excused_s=(int(due.late_s) // gap_s + 1) * gap_s)
     payloads = payloads_without(state.payloads, "", state.payloads.owed)
-    return JobState(failure=failure, dismissal=Dismissal(failure.order), wait=wait, due=due, payloads=payloads)
+    skip = state.skip._replace(is_dismissed=1) if state.skip.at else state.skip
+    dismissal = Dismissal(failure.order)
+    return JobState(failure=failure, dismissal=dismissal, wait=wait, due=due, payloads=payloads, skip=skip)
 
 
 _ENDINGS_WITHOUT_A_RUN: dict[str, str] = {

@@ -20,9 +20,10 @@ from operator import add
 from typing import Any, NamedTuple
 
 from gossipd.base.text import to_bytes, to_text
+from gossipd.core.jobs.lists import JobLists
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.model.json_values import JSON_ERRORS, read_number, read_text
-from gossipd.model.services.tags import is_service_name
+from gossipd.model.services.tags import is_job_name
 
 JOBS_MAX = 200  # A further job displaces a removed one, or else is not followed.
 ROW_BYTES_MAX = 4000
@@ -129,6 +130,21 @@ class Streak(NamedTuple):
     failing_s: int = 0  # The time from the first of those to this one.
 
 
+class Script(NamedTuple):
+    order: int = 0
+    member: str = ""
+    checksum: str = ""  # Of `run` and `user`. It is too short to confirm the guess of a password.
+
+
+class Skip(NamedTuple):
+    """The first due time since the last start that was too late to run."""
+
+    order: int = 0  # That of the start. A run of which the writer did not know therefore outdates this.
+    at: int = 0  # In Unix seconds.
+    is_dismissed: int = 0
+    member: str = ""
+
+
 class JobState(NamedTuple):
     """The state of a job, or a change of it, which leaves the other parts at their defaults."""
 
@@ -142,6 +158,8 @@ class JobState(NamedTuple):
     due: Due = Due()
     payloads: Payloads = Payloads()
     streak: Streak = Streak()
+    script: Script = Script()
+    skip: Skip = Skip()
 
     def failing_s(self, wall_time: float) -> float:
         """Return the time since the first failure in a row, or 0 if the job has not failed."""
@@ -158,6 +176,10 @@ class JobState(NamedTuple):
         """A scheduled run makes up for an earlier one, but the run for another payload does not."""
         is_owed = self.payloads.owed and not self.schedule.text
         return self.failure.order > max(0 if is_owed else self.success.order, self.dismissal.order)
+
+    @property
+    def has_skipped(self) -> bool:
+        return bool(self.skip.at and self.skip.order >= self.start.order and not self.skip.is_dismissed)
 
     @property
     def was_dismissed(self) -> bool:
@@ -209,6 +231,8 @@ class JobTable:
         """`suspended_s` is that of `Node`. A run grows older during a suspension, but nothing is waited for."""
         self.listeners: list[Callable[[str], None]] = []
         self.refused = ""  # The last job for which there was no room.
+        self.lists = JobLists()
+        self.moves = 0  # How often this node has entered another cluster.
         self._suspended_s = suspended_s
         self._entries: dict[str, _Entry] = {}
 
@@ -251,6 +275,10 @@ class JobTable:
             del self._entries[name]
             self._announce(name)
 
+    def forget_cluster(self) -> None:
+        self.moves += 1
+        self.keep_only(())
+
     def _announce(self, name: str) -> None:
         for listener in self.listeners:
             listener(name)
@@ -259,11 +287,12 @@ class JobTable:
         rows = (encode_row(name, self.get(name, now)) for name in self._entries)
         return [row for row in rows if len(row) <= ROW_BYTES_MAX]
 
-    def merge_rows(self, rows: Iterable[bytes], now: float, off_s: float | None = None) -> None:
-        """Merge the valid rows.
+    def merge_rows(self, rows: Sequence[bytes], now: float, off_s: float | None = None) -> None:
+        """Merge the valid rows, of jobs and of lists.
 
         If they were stored for `off_s`, the ages of runs are unknown, and a wait with a shorter limit begins anew.
         """
+        self.lists.merge_rows(rows)
         for row in rows:
             with suppress(*JSON_ERRORS):
                 name, state = _decode_row(row)
@@ -290,7 +319,7 @@ def _trimmed(values: Sequence[object], defaults: Sequence[object]) -> list[objec
 def _decode_row(row: bytes) -> tuple[str, JobState]:
     """Ignore further parts and values, which a later version may add. Raises one of JSON_ERRORS."""
     name, *parts = json.loads(to_text(row[:ROW_BYTES_MAX]))
-    if not is_service_name(name):  # `once` names have the same rule.
+    if not is_job_name(name):
         raise ValueError(name)
     return name, JobState(*map(_decode_part, JobState(), parts))
 

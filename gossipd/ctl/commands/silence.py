@@ -23,8 +23,8 @@ from gossipd.ctl.text.progress import Progress
 from gossipd.ctl.text.tables import table
 from gossipd.ctl.times import EXAMPLES, read_time
 from gossipd.model.health.checks import CERTIFICATE
-from gossipd.model.health.silences import LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX
-from gossipd.model.services.tags import is_service_name
+from gossipd.model.health.silences import LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX, paused_job
+from gossipd.model.services.tags import is_job_name, is_service_name
 
 ADD_OPTIONS = ("node", "service", "check", "all", "for", "until", "reason", "force")
 EXAMPLE = "gossipctl silence add --node NAME --for 2h --reason 'new disk'"
@@ -72,20 +72,24 @@ def _list(arguments: Arguments) -> int:
 
 
 def _subject(silence: Silence) -> str:
+    if job := paused_job(silence.check):
+        return f"job {job} (paused)"
     return f"check {silence.check}" if silence.check else silence.service or "*"
 
 
 def _add(arguments: Arguments) -> int:
     member = arguments.text("node")
     check = _check_name(arguments)
-    service = arguments.service()
+    service = arguments.text("service")
     everything = arguments.flag("all")
     reason = arguments.text("reason")
+    if not is_job_name(service):
+        arguments.service()  # This rejects any other name that no service can have.
     if everything and (member or service or check):
         raise UsageError("--all cannot be combined with --node, --service or --check")
     if not (everything or member or service or check):
         raise UsageError("silence add needs --node, --service or --check, or --all to silence everything")
-    length_s = _length_s(arguments)
+    length_s = read_length_s(arguments, "silence add")
     if not reason.strip():
         raise UsageError("silence add needs --reason, so that others can see why there are no alerts")
     if len(to_bytes(reason)) > REASON_BYTES_MAX:
@@ -108,7 +112,7 @@ def _add(arguments: Arguments) -> int:
     silence = change.silence
     scope = describe_scope(silence, jobs, services)
     text = f"added silence {printable(silence.id)} for {scope} until {describe_end(silence, time())}"
-    code = _report(arguments, change, text, "may still send these alerts")
+    code = report_change(arguments, change, text, "may still send these alerts")
     if change.unsupported:
         warn(f"Serf's agents ignore silences: {names_in_sentence(change.unsupported)}")
         return Exit.PARTIAL
@@ -122,10 +126,10 @@ def _end(arguments: Arguments, id: str) -> int:
         with suppress(ClientError):  # The silence has ended, and only the wording depends on this.
             jobs = client.jobs()
     text = f"ended silence {printable(id)} for {describe_scope(change.silence, jobs)}"
-    return _report(arguments, change, text, "may still hold back these alerts")
+    return report_change(arguments, change, text, "may still hold back these alerts")
 
 
-def _report(arguments: Arguments, change: SilenceChange, text: str, risk: str) -> int:
+def report_change(arguments: Arguments, change: SilenceChange, text: str, risk: str) -> int:
     """Print a change and the members that lack it, and return the exit status."""
     record = {
         "silence": silence_json(change.silence),
@@ -197,7 +201,7 @@ def _validate_names(arguments: Arguments, client: Client, members: Collection[st
 
     `subjects` are the names that --service may have.
     """
-    member, service, check = arguments.text("node"), arguments.service(), arguments.text("check")
+    member, service, check = arguments.text("node"), arguments.text("service"), arguments.text("check")
     is_unknown_member = bool(member) and member not in members
     if is_unknown_member:
         reject_range(member, members, arguments)
@@ -218,10 +222,10 @@ def _validate_names(arguments: Arguments, client: Client, members: Collection[st
         raise CommandFailed(Exit.NO_MATCH, f"{error} add --force")
 
 
-def _length_s(arguments: Arguments) -> float:
+def read_length_s(arguments: Arguments, action: str) -> float:
     """Return the length that --for or --until gives. Raises UsageError."""
     if bool(arguments.text("for")) == bool(arguments.text("until")):
-        raise UsageError("silence add needs either --for, such as 2h, or --until, such as 18:00")
+        raise UsageError(f"{action} needs either --for, such as 2h, or --until, such as 18:00")
     if arguments.text("for"):
         return arguments.seconds("for", 0.0, minimum=LENGTH_MIN_S, maximum=LENGTH_MAX_S, require_unit=True)
     return seconds_until(arguments.text("until"), time())

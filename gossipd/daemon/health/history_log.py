@@ -17,7 +17,7 @@ from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.daemon.services.troubles import ServiceTroubles
 from gossipd.model.health import history
 from gossipd.model.health.identity import trouble_id
-from gossipd.model.health.silences import Silence, scope_text
+from gossipd.model.health.silences import Silence, paused_job, scope_text
 from gossipd.model.health.troubles import Trouble, first_few
 from gossipd.model.services.tags import STARTING, ServiceState
 
@@ -69,13 +69,15 @@ class HistoryLog:
             noun = "job or service" if silence.service in self._engine.node.jobs else "service"
             scope = scope_text(silence.member, silence.service, noun, silence.check)
             members = filter(None, [silence.member])
+            job = paused_job(silence.check)
             if id not in before:
                 length_s = silence.length_s if now < silence.since + REVIEW_MAX_S else silence.until - now
-                text = f"{silence.author or 'a client'} silenced alerts about {scope} for {format_duration(length_s)}"
+                action = f"paused the job {job}" if job else f"silenced alerts about {scope}"
+                text = f"{silence.author or 'a client'} {action} for {format_duration(length_s)}"
                 _log(history.SILENCE, members, f"{text}: {silence.reason}")
             elif id not in self._silences:
                 ending = "was ended early" if now < silence.until else "has expired"
-                _log(history.SILENCE_OVER, members, f"the silence for {scope} {ending}")
+                _log(history.SILENCE_OVER, members, f"{scope} {ending}" if job else f"the silence for {scope} {ending}")
 
     def _review_outages(self) -> None:
         now = self._engine.clock()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from bisect import bisect_left
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 
 from gossipd.config.keyring import read_keyring
@@ -16,7 +16,7 @@ from gossipd.errors import CommandError, ConfigError
 from gossipd.model.health.troubles import first_few
 from gossipd.model.services.tags import announced_instances
 
-NAMED_MAX = 20  # A message names so many of the instances or jobs that do not fit.
+NAMED_MAX = 20  # A message names so many of the instances that do not fit.
 
 
 def validate(config: Config) -> None:
@@ -32,41 +32,14 @@ def validate(config: Config) -> None:
 
 
 def without_room(config: Config, tags: Mapping[str, str]) -> str:
-    """Return a clause that names the services or jobs that do not fit beside `tags`, or "" if none is at fault."""
-    jobs = sum(handler.unique for handler in config.handlers)
-    if clause := _services_without_room(config, tags):
-        return f"beside {jobs} {'job' if jobs == 1 else 'jobs'}, {clause}" if jobs else clause
-    return _jobs_without_room(config, tags)
-
-
-def _count_fitting(total: int, with_first: Callable[[int], Config], tags: Mapping[str, str]) -> int:
-    """Return the largest count up to `total` for which the managed tags of `with_first` fit beside `tags`, or -1."""
+    """Return a clause that names the last instances, which do not fit beside `tags`, or "" if they are not at fault."""
 
     def lacks_room(count: int) -> bool:
-        config = with_first(count)
-        return not has_room(tags, config.managed_tags(), config.serf_config().protocol)
+        managed = replace(config, services=config.services[:count]).managed_tags()
+        return not has_room(tags, managed, config.serf_config().protocol)
 
-    return bisect_left(range(min(total, META_MAX) + 1), True, key=lacks_room) - 1
-
-
-def _jobs_without_room(config: Config, tags: Mapping[str, str]) -> str:
-    """Return a clause that names the last jobs, which do not fit beside `tags` and the other handlers, or ""."""
-    jobs = [handler for handler in config.handlers if handler.unique]
-    others = [handler for handler in config.handlers if not handler.unique]
-    fitting = _count_fitting(len(jobs), lambda count: replace(config, handlers=(*others, *jobs[:count])), tags)
-    if not 0 <= fitting < len(jobs):
-        return ""
-    rest = first_few([job.once for job in jobs[fitting:]], NAMED_MAX)
-    return (
-        f"this node's tags have room for {fitting} of {len(jobs)} jobs, and none for {rest} "
-        "(shorten the names of jobs, or move some to other members)"
-    )
-
-
-def _services_without_room(config: Config, tags: Mapping[str, str]) -> str:
-    """Return a clause that names the last instances, which do not fit beside `tags`, or "" if they are not at fault."""
     total = len(config.services)
-    fitting = _count_fitting(total, lambda count: replace(config, services=config.services[:count]), tags)
+    fitting = bisect_left(range(min(total, META_MAX) + 1), True, key=lacks_room) - 1
     if not 0 <= fitting < total:
         return ""
     ids = {one.key: one.id for one in announced_instances(config.managed_tags())}

@@ -13,7 +13,7 @@ from fnmatch import fnmatchcase
 from gossipd.files.writer import remove_file
 
 SOURCES = ".sources"  # The record of daemon/services/sources.py has this suffix.
-PATTERNS = (".running", ".job.*", ".jobs", ".alerts-*", ".checks", ".handlers", ".labels", SOURCES)
+PATTERNS = (".running", ".job.*", ".jobs", ".output.*", ".alerts-*", ".checks", ".handlers", ".labels", SOURCES)
 """What follows the snapshot's name. A test compares this with FILES in gossipd(8)."""
 
 log = logging.getLogger("gossipd.state")

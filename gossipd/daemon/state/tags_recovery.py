@@ -17,6 +17,7 @@ from gossipd.model.health.advice import advise, command
 from gossipd.model.health.troubles import TroubleCause
 from gossipd.model.services.tags import (
     DRAIN_ALL,
+    JOBS_TAG,
     LABELS_TAG,
     PASSING_PREFIXES,
     SERVICE_PREFIX,
@@ -77,6 +78,7 @@ def recover_tags(
     if copy is not None:
         tags = {key: value for key, value in copy.items() if not key.startswith(PASSING_PREFIXES)}
         tags.pop(LABELS_TAG, None)  # The labels may have left the settings, and could then never be fetched.
+        tags.pop(JOBS_TAG, None)
         # A drain changes the published value of a service's tag, which must not outlast the drain.
         tags |= service_tags(one.with_reason("") for one in announced_instances(copy) if has_drain(copy, one.service))
         for name in listed:

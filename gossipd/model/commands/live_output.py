@@ -3,6 +3,9 @@
 The request has the form of a reference to a blob (core/serf/blobs/references.py), so it is fetched in the same way and
 within the same limits. In place of the hash, it has a marker, the ID of the run and an offset in the output. The reply
 is a piece: its own offset, followed by the data.
+
+With another marker, it asks for the end of a job's output. It then has the digest of the job's name as the ID, and the
+order of the run's start as the offset.
 """
 
 from __future__ import annotations
@@ -16,7 +19,10 @@ CANNOT_FOLLOW = "it runs an earlier gossipd, or its handler has no signers"
 Those of version 0.5 compare the whole text. It is not displayed.
 """
 
+JOB_OUTPUT_BYTES_MAX = 128 << 10  # This much is kept of the end of a job's output.
+
 _MARKER = b"running command\0"
+_JOB_MARKER = b"output of a job\0"
 _REFERENCE = Struct("!I16s8sQ")
 _OFFSET_BYTES = 8
 
@@ -27,9 +33,11 @@ class PieceRequest(NamedTuple):
     run_id: str
     offset: int
     size: int
+    is_job: bool = False
 
     def encode(self) -> bytes:
-        return _REFERENCE.pack(self.size, _MARKER, bytes.fromhex(self.run_id), self.offset)
+        marker = _JOB_MARKER if self.is_job else _MARKER
+        return _REFERENCE.pack(self.size, marker, bytes.fromhex(self.run_id), self.offset)
 
 
 class Piece(NamedTuple):
@@ -47,7 +55,7 @@ def decode_piece_request(reference: bytes) -> PieceRequest | None:
     if len(reference) != _REFERENCE.size:
         return None
     size, marker, run_id, offset = _REFERENCE.unpack(reference)
-    return PieceRequest(run_id.hex(), offset, size) if marker == _MARKER else None
+    return PieceRequest(run_id.hex(), offset, size, marker == _JOB_MARKER) if marker in (_MARKER, _JOB_MARKER) else None
 
 
 def decode_piece(reply: bytes) -> Piece:

@@ -14,6 +14,8 @@ ACTIVE_MAX = 64
 REASON_BYTES_MAX = 200
 AUTHOR_BYTES_MAX = 100
 """With these limits, a silence fits one query. A longer reason is rejected, and a longer author is cut."""
+PAUSE = "pause:"
+"""The pause of a job is a silence whose `check` is this and the job's name. No check has such a name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,8 +45,15 @@ class Silence:
         return not self.is_ended and now < self.until
 
 
+def paused_job(check: str) -> str:
+    """Return the job that a silence with this `check` pauses, or ""."""
+    return check.removeprefix(PAUSE) if check.startswith(PAUSE) else ""
+
+
 def scope_text(member: str, service: str, noun: str = "service", check: str = "") -> str:
     """Return what a silence is for, such as "service shop on web2". `noun` says what `service` names."""
+    if job := paused_job(check):
+        return f"the pause of job {job}"
     if check:
         return f"{describe_check(check)} on {member or 'all members'}"
     if not service:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import sys
 from datetime import datetime
 from itertools import pairwise
-from zoneinfo import ZoneInfo
+from shutil import copyfile
+from zoneinfo import ZoneInfo, reset_tzpath
 
 import pytest
 from hypothesis import given
@@ -114,3 +115,24 @@ def test_a_missing_cronsim_is_a_value_error_too(monkeypatch, find):
     monkeypatch.setitem(sys.modules, "cronsim", None)
     with pytest.raises(ValueError, match="pip install"):
         find("* * * * * UTC", NOW)
+
+
+@pytest.mark.parametrize("change", ["2027-04-03T14:00Z", "2027-09-25T14:00Z"])
+def test_the_search_ends_where_the_clocks_change_at_a_quarter_to_the_hour(change):
+    schedule, middle = "0 */2 * * * Pacific/Chatham", int(datetime.fromisoformat(change).timestamp())
+    for until in range(middle - 7200, middle + 4 * 3600, 900):
+        due = last_due(schedule, until)
+        assert due <= until < next_due(schedule, due) == next_due(schedule, until)
+
+
+def test_an_update_of_the_time_zones_takes_effect_at_once(tmp_path):
+    (tmp_path / "Land").mkdir()
+    times = []
+    reset_tzpath([str(tmp_path)])
+    try:
+        for zone in "Europe/Berlin", "Europe/London":
+            copyfile(f"/usr/share/zoneinfo/{zone}", tmp_path / "Land/Town")
+            times.append(next_due("0 12 * * * Land/Town", NOW))
+    finally:
+        reset_tzpath()
+    assert times[1] - times[0] == 3600

@@ -15,9 +15,11 @@ import pytest
 
 from gossipd.config import job_schedules
 from gossipd.config.loader import handlers_in, load
+from gossipd.core.serf.tags import sent_tags
 from gossipd.daemon.settings.validation import resolve_permissions, validate
 from gossipd.daemon.settings.warnings import settings_warnings
 from gossipd.errors import ConfigError
+from gossipd.model.services.tags import is_job_name
 from tests.support.paths import ROOT
 
 ZONES = "/usr/share/zoneinfo"
@@ -62,13 +64,14 @@ def etc(tmp_path, monkeypatch):
 def test_a_job_is_a_unique_handler_with_a_schedule(read):
     more = 'user = "ann"\nneeds = ["tar"]\n'
     (handler,) = read(UNIQUE + more).handlers
-    assert read(job(more=more)).handlers == (replace(handler, schedule="30 4 * * * UTC"),)
+    assert read(job(more=more)).handlers == (replace(handler, schedule="30 4 * * * UTC", timeout_s=inf),)
+    assert read(job(more="catch_up = true")).handlers[0].catch_up
 
 
 @pytest.mark.parametrize(
-    ("line", "expected"), [("", (43200, False)), ('timeout = "12h"', (43200, True)), ('timeout = "0s"', (inf, False))]
+    ("line", "expected"), [("", (inf, False)), ('timeout = "12h"', (43200, True)), ('timeout = "0s"', (inf, False))]
 )
-def test_the_timeout_is_that_of_a_handler(read, line, expected):
+def test_a_job_has_no_time_limit_unless_it_sets_one(read, line, expected):
     (handler,) = read(job(more=line)).handlers
     assert (handler.timeout_s, handler.sets_timeout) == expected
 
@@ -167,11 +170,53 @@ def test_warnings_name_the_job_and_not_keys_that_it_lacks(read):
     assert [warning.split()[:2] for warning in settings_warnings(config, [])] == [["job", "off:"], ["job", "off"]]
 
 
-def test_jobs_that_do_not_fit_are_named(read, error):
-    jobs = [job(name=f"nightly-job-{number:02}") for number in range(23)]
-    validate(read("".join(jobs[:21])))
-    assert "room for 21 of 23 jobs, and none for nightly-job-21, nightly-job-22 " in error("".join(jobs))
-    assert error("".join(jobs[:21]), '[[service]]\nname = "web"\nport = 80').startswith("beside 21 jobs, ")
+def test_jobs_keep_their_tags_while_those_fit_and_a_hundred_fit_beside_services_and_mail(read):
+    jobs = [job(name=f"nightly_job-{number:02}") for number in range(100)]
+    services = [f'[[service]]\nname = "shop-{number:03}"\nport = 80\nlabels = ["a"]\n' for number in range(25)]
+    mail = '[[handler]]\non = ["trouble"]\nonce = "mail"\nrun = "true"\n'
+
+    def once_tags(*tables):
+        validate(config := read("".join(tables)))
+        return {key: value for key, value in sent_tags({}, config.managed_tags()).items() if key.startswith("once:")}
+
+    assert once_tags(*jobs[:21]) == {f"once:nightly_job-{number:02}": "yes" for number in range(21)}
+    assert [*once_tags(*jobs[:22])] == ["once:"]
+    assert {*once_tags(*jobs, *services, mail)} == {"once:", "once:mail"}
+    assert once_tags(*jobs[:22]) == once_tags(*jobs[21::-1]) != once_tags(*jobs[1:23])
+
+
+@pytest.mark.parametrize(("name", "is_valid"), [("db_dump", True), ("a__b-c", True), ("_a", False), ("a_", False)])
+def test_a_name_may_have_inner_underscores(read, error, name, is_valid):
+    assert is_job_name(name) == is_valid
+    assert read(job(name=name)).handlers[0].once == name if is_valid else "underscores" in error(job(name=name))
+
+
+@pytest.mark.parametrize(
+    ("script", "words"),
+    [
+        (r"date +\%F", ["write %"]),
+        ("date +%F", []),
+        ("#!/usr/bin/perl\nf(\\%h)", []),
+        ("backup &>log", []),
+        ("#!/bin/sh\nbackup &>log", ["write >FILE 2>&1"]),
+    ],
+)
+def test_a_job_gets_the_warnings_that_apply_to_its_interpreter(read, script, words):
+    config = read(job().replace('"true"', f"'''{script}'''"))
+    assert [warning.rpartition("; ")[2] for warning in settings_warnings(config, [])] == words
+
+
+@pytest.mark.parametrize(
+    ("line", "means"),
+    [
+        ("retries = 3", "sleep 60"),
+        ("enabled = false", "jobs pause"),
+        ("shell = 'x'", "#!"),
+        ("Persistent = 1", "catch_up"),
+    ],
+)
+def test_the_keys_of_other_schedulers_lead_to_their_replacements(error, line, means):
+    assert means in error(job(more=line))
 
 
 @pytest.mark.parametrize("value", ["1M", "1 M", "1Y6M", "1M2D", " 1.5M"])

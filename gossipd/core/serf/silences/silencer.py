@@ -32,11 +32,13 @@ from gossipd.model.health.silences import (
     LENGTH_MIN_S,
     REASON_BYTES_MAX,
     Silence,
+    paused_job,
 )
 from gossipd.model.services.tags import NAME_LENGTH_MAX
 
 STORED = b"\x01"
-"""The response of a node that has the record."""
+PAUSED = b"\x02"
+"""The response of a node that has the record, and of one that also follows it as a pause, which 0.5 does not."""
 SYNCS_PER_JOIN = 4
 """How many nodes, on average, start a push/pull with a member that joins during a silence."""
 SYNCS_PER_S = 1.0
@@ -97,7 +99,7 @@ class Silencer(Component):
         confirmed: dict[str, None] = {}
 
         def on_response(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
-            if answer.payload == STORED:
+            if answer.payload == _confirmation(silence):
                 confirmed[answer.source] = None
 
         def on_end(outcome: QueryOutcome, now: float, out: list[Effect]) -> None:
@@ -127,7 +129,12 @@ class Silencer(Component):
             f"reason={silence.reason!r} from={received.query.source_node!r}"
         )
         out.append(Notice(INFO, text))
-        self._queries.responder.respond_internal(received, STORED if self._silences.get(silence.id) else b"", now, out)
+        response = _confirmation(silence) if self._silences.get(silence.id) else b""
+        self._queries.responder.respond_internal(received, response, now, out)
+
+
+def _confirmation(silence: Silence) -> bytes:
+    return PAUSED if paused_job(silence.check) else STORED
 
 
 def _validate(command: AddSilence) -> None:

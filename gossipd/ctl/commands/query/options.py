@@ -99,9 +99,9 @@ def _read_plan(arguments: Arguments, requires_handler: bool) -> Plan | None:
     if not batch:
         return None
     from gossipd.client.operations.plan import Plan, parse_batch
-    from gossipd.model.services.tags import is_service_name
+    from gossipd.model.services.tags import is_job_name
 
-    if invalid := sorted(name for name in ignored_jobs if not is_service_name(name)):
+    if invalid := sorted(name for name in ignored_jobs if not is_job_name(name)):
         raise UsageError(
             f"option --ignore-job: {invalid[0]!r} is not the name of a job; for those, run:", "gossipctl jobs"
         )

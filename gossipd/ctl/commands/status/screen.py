@@ -19,6 +19,7 @@ from gossipd.ctl.text.output import BOLD, colored, colors_wanted
 from gossipd.ctl.text.wrapping import rows_needed, wrap
 from gossipd.model.health.advice import Advice, AdvicePart, advice_text, advise
 from gossipd.model.health.incidents import LENGTH_MAX_S
+from gossipd.model.health.silences import paused_job
 from gossipd.model.health.trouble_groups import TroubleGroup, group_troubles, unchecked_services
 from gossipd.model.health.troubles import THIS_MACHINE, TroubleCause, first_few
 from gossipd.model.ranges import name_order
@@ -149,7 +150,9 @@ def _silences_paragraph(silences: Sequence[Silence], now: float, room: Room, job
     shown = ordered if room.rows is None else ordered[:SILENCES_MAX]
     lines = []
     for silence in shown:
-        text = f"alerts are silenced for {describe_scope(silence, jobs)} until {describe_end(silence, now)}"
+        scope = describe_scope(silence, jobs)
+        subject = f"{scope} lasts" if paused_job(silence.check) else f"alerts are silenced for {scope}"
+        text = f"{subject} until {describe_end(silence, now)}"
         author = f", by {silence.author}" if silence.author else ""
         lines += wrap(text, room.columns, INDENT, first="")
         lines += wrap(printable(f"{silence.reason} (ID {silence.id}{author})"), room.columns, INDENT)

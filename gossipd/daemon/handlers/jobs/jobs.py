@@ -82,12 +82,17 @@ class Jobs:
         for job in jobs:
             name = job.handler.once
             if name not in earlier:
-                earlier[name] = Scheduler(self._engine, job, self._keeper, self._enqueue, self._awaits_members)
+                earlier[name] = Scheduler(
+                    self._engine, job, self._keeper, self._enqueue, self._awaits_members, self._first_owed_at
+                )
                 self._tasks.start(earlier[name].run)
             self._schedulers[name] = earlier.pop(name)
             self._schedulers[name].wake()
         for scheduler in earlier.values():
             scheduler.stop()
+
+    def _first_owed_at(self) -> float:
+        return min(scheduler.owed_at for scheduler in self._schedulers.values())
 
     def stop(self) -> None:
         """End the tasks. Results that arrive afterwards are still recorded."""

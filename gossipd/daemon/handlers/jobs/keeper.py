@@ -5,7 +5,8 @@ table's author no longer has the job, and whenever the table has a laxer limit o
 up with the shortest limit, and with the last edit of the schedule or else its oldest form. A job is removed only on
 purpose.
 
-The file has a line with the time, this member's settings and its counts of sent payloads, followed by the table's rows.
+The file has a line with the time, this member's settings and its counts of sent payloads, followed by the rows of the
+table and of the members' lists.
 """
 
 from __future__ import annotations
@@ -14,16 +15,19 @@ import json
 from collections.abc import Sequence
 from functools import partial
 from math import ceil, inf
+from zlib import crc32
 
 import trio
 
 from gossipd.base.schedules import NoCronsimError, next_due
 from gossipd.config.handlers import Handler
-from gossipd.core.jobs.members import OBSERVE_S, has_job
+from gossipd.core.jobs.members import OBSERVE_S
 from gossipd.core.jobs.record import DIGEST_LENGTH_MAX
 from gossipd.core.jobs.requests import unsuccessful
 from gossipd.core.jobs.states import dismissed, judge, member_or_departed, other_members_with, unknown_run
-from gossipd.core.jobs.table import JOBS_MAX, SECONDS_MAX, Due, JobState, Reset, Schedule, Setup, Wait
+from gossipd.core.jobs.table import JOBS_MAX, SECONDS_MAX, Due, JobState, Reset, Schedule, Script, Setup, Wait
+from gossipd.core.serf.shared_log import JOB_STATE
+from gossipd.core.serf.tags import job_list_id
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.daemon.engine import Engine
@@ -34,6 +38,7 @@ from gossipd.model.health.advice import advise, command
 from gossipd.model.health.jobs import GRACE_S, TROUBLED, JobStatus
 from gossipd.model.health.troubles import TroubleCause
 from gossipd.model.json_values import JSON_ERRORS, read_number, read_text
+from gossipd.model.services.job_lists import list_text
 
 REVIEW_PAUSE_S = 0.5  # Changes are reviewed and stored at most this often.
 AUTHOR_AWAY_S = 600.0  # A member's settings apply for this long after it has departed.
@@ -61,6 +66,10 @@ def schedule_fault(handler: Handler, wall_time: float) -> Fault | None:
     return Fault(TroubleCause.SETTINGS, f"schedule of {handler.once}", reason, advice)
 
 
+def script_checksum(handler: Handler) -> str:
+    return f"{crc32(ascii([handler.user, *handler.script.split()]).encode()) & 0xFFFF:04x}"
+
+
 class JobKeeper:
     def __init__(self, engine: Engine, snapshot_path: str) -> None:
         self._engine = engine
@@ -70,6 +79,8 @@ class JobKeeper:
         self._ever_had: set[str] = set()  # The jobs that this process has had, each of which knows its own runs.
         self._limits: dict[str, int] = {}  # The `overdue_s` of this member's jobs, as they were last published.
         self._schedules: dict[str, str] = {}
+        self._scripts: dict[str, str] = {}
+        self._sent_list = ""
         self.sent: dict[str, int] = {}  # How often this member has sent each payload. See core/jobs/requests.py.
         self._changed = trio.Event()
         self._stopped = trio.Event()
@@ -81,25 +92,26 @@ class JobKeeper:
         rows = self._table.rows(self._engine.clock())
         digests = (digest for name in self._table.names() for digest in unsuccessful(self.state(name)))
         sent = {digest: self.sent[digest] for digest in digests if digest in self.sent}
-        heading = (
-            json.dumps([int(self._engine.wall_time()), self._limits, self._schedules, sent]).encode() if rows else b""
-        )
-        return b"\n".join([heading, *rows])
+        heading = json.dumps([int(self._engine.wall_time()), self._limits, self._schedules, sent, self._scripts])
+        lists = self._table.lists.rows([*self._node.members(), *self._node.iter_unlisted()])
+        return b"\n".join([heading.encode(), *rows, *lists]) if rows else b""
 
     def merge(self, encoded: bytes) -> None:
         """Read the file. Raises WireError if its first line is damaged, after reading the rows."""
         heading, *rows = encoded.split(b"\n")
         off_s = 0.0
         try:
-            saved_at, limits, schedules, sent, *_ = json.loads(heading) + [{}, {}]  # Version 0.4 stores two values.
+            saved_at, limits, schedules, sent, scripts, *_ = json.loads(heading) + [{}] * 3  # 0.4 stores two values.
             off_s = self._engine.wall_time() - read_number(saved_at, SECONDS_MAX)
             self._limits = {name: read_number(limit, SECONDS_MAX) for name, limit in limits.items()}
             self._schedules = {name: read_text(schedules.get(name, ""), NAME_MAX) for name in limits}
+            self._scripts = {name: read_text(scripts[name], NAME_MAX) for name in limits if name in scripts}
             self.sent |= {key[:DIGEST_LENGTH_MAX]: read_number(count, SECONDS_MAX) for key, count in sent.items()}
         except JSON_ERRORS:
             raise WireError(BAD_FIELD, "first line") from None
         finally:
-            self._table.merge_rows(rows, self._engine.clock(), off_s)
+            if not self._table.moves:
+                self._table.merge_rows(rows, self._engine.clock(), off_s)
 
     def set_handlers(self, handlers: Sequence[Handler]) -> None:
         self._handlers = {one.once: one for one in handlers if one.unique}
@@ -149,6 +161,7 @@ class JobKeeper:
 
     def _review(self) -> None:
         node, now = self._node, self._engine.clock()
+        self._publish_list()
         for name, handler in self._handlers.items():
             self._publish(name, handler)
         for name in [name for name in self._limits if name not in self._handlers]:
@@ -171,6 +184,16 @@ class JobKeeper:
             self._engine.faults.clear(self)
         else:
             self._engine.faults.report(self, _TOO_MANY)
+
+    def _publish_list(self) -> None:
+        """Broadcast this member's list of jobs if its tags refer to a new one."""
+        local_node = self._node.host.local_node
+        if (id := job_list_id(local_node.meta)) and id != self._sent_list:
+            self._table.lists.add(list_text(local_node.managed_tags))
+            if self._node.member_count() > 1:
+                self._sent_list = id
+                for row in self._table.lists.rows(one for one in self._node.members() if one.name == self._node.name):
+                    self._engine.run_in_core(partial(self._node.host.shared_log.send, JOB_STATE, row))
 
     def _publish(self, name: str, handler: Handler) -> None:
         state = self.state(name)
@@ -200,21 +223,33 @@ class JobKeeper:
         if text and was_unscheduled and state.due.at < self._engine.wall_time() - GRACE_S:
             self._drop_plan(name)
 
+        if text:
+            news = news._replace(script=self._script_news(name, script_checksum(handler), state.script))
         if news != JobState():
             self.put(name, news)
         self._limits[name] = limit_s
         self._schedules[name] = text
 
+    def _script_news(self, name: str, checksum: str, shared: Script) -> Script:
+        """Return what this member's script changes in the table. That has the last edit, or else the oldest script."""
+        is_edited = self._scripts.get(name, checksum) != checksum
+        self._scripts[name] = checksum
+        if is_edited or (checksum != shared.checksum and self._may_replace(name, shared.member, AUTHOR_AWAY_S)):
+            order = self._next_order(shared.order) if is_edited else self._first_order(shared.order)
+            return Script(order, self._node.name, checksum)
+        return Script()
+
     def _may_replace(self, name: str, author: str, away_s: float) -> bool:
         """Return True if the settings that a member has published no longer count."""
         member = member_or_departed(self._node, author)
-        if member is None or author == self._node.name or not has_job(member, name):
+        if member is None or author == self._node.name or not self._node.job_members.has_job(member, name):
             return not self._node.is_adding_members
         return member.status in ("failed", "left") and self._engine.clock() >= member.since + away_s
 
     def _remove(self, name: str) -> None:
         self._limits.pop(name, None)
         self._schedules.pop(name, None)
+        self._scripts.pop(name, None)
         state, own_name = self.state(name), self._node.name
         if state.setup.is_active:
             schedule = Schedule(self._next_order(state.schedule.order), own_name) if state.schedule.text else Schedule()

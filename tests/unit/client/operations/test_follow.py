@@ -27,7 +27,7 @@ def test_polls_keep_their_limits_and_outlast_failures_of_members_and_of_the_daem
             raise restarts.pop()
         return [
             (None, errors[name].pop()) if errors.get(name) else (Piece(at, b"abc"[at : at + 1]).encode(), "")
-            for name, (_, at, _) in wanted.items()
+            for name, (_, at, *_) in wanted.items()
         ]
 
     client = SimpleNamespace(outputs=outputs, stats=lambda: {"agent": {"name": "own"}})

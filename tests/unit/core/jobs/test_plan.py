@@ -22,7 +22,7 @@ from gossipd.core.jobs.plan import (
     resignation,
 )
 from gossipd.core.jobs.record import job_digest
-from gossipd.core.jobs.table import SAME_TIME_S, Due, JobState, JobTable, Result, Setup, Start
+from gossipd.core.jobs.table import SAME_TIME_S, Due, JobState, JobTable, Result, Setup, Skip, Start
 from gossipd.model.health.jobs import GRACE_S
 
 GAP_S = 300
@@ -35,7 +35,9 @@ RUN = Step(event=due_event("backup", AT))
 class Bench:
     """The parts of a node that a planner reads. The wall clock shows AT + `skew_s` at the monotonic time 100."""
 
-    def __init__(self, name="n1", due=PLAN, live=("n1", "n2", "n3"), skew_s=0.0):
+    def __init__(self, name="n1", due=PLAN, live=("n1", "n2", "n3"), skew_s=0.0, catches_up=False):
+        self.calendar = CALENDAR._replace(catches_up=catches_up)
+        self.silences = SimpleNamespace(active=lambda now: [])
         self.name = name
         self.skew_s = skew_s
         self.jobs = JobTable()
@@ -54,7 +56,7 @@ class Bench:
         self.started |= {job_digest(due_event("backup", at)) for at in times}
 
     def step(self, now):
-        return self._planner.step(CALENDAR, AT - 100 + now + self.skew_s, now)
+        return self._planner.step(self.calendar, AT - 100 + now + self.skew_s, now)
 
 
 def test_any_member_makes_the_first_plan_at_once_and_owes_no_earlier_run():
@@ -100,7 +102,7 @@ def test_a_planner_is_replaced_in_turn(due):
 
 
 def test_due_times_while_no_member_was_running_are_excused_and_share_the_latest_run():
-    bench = Bench(skew_s=1000)
+    bench = Bench(skew_s=1000, catches_up=True)
     due = bench.step(140.0).due
     assert (due.at, due.late_s, due.excused_s) == (AT, 1040, 1000)
     bench.put(140.0, due=due)
@@ -123,7 +125,7 @@ def test_a_plan_skips_the_next_due_times_that_have_had_a_start(started, skipped,
 
 def test_a_member_with_another_time_follows_the_countdown_while_the_planner_reboots():
     live = ["n1", "n2"]
-    bench = Bench("n2", live=live, skew_s=-1800)
+    bench = Bench("n2", live=live, skew_s=-1800, catches_up=True)
     assert bench.step(0.0) == Step(pause_s=100.0)
     live.remove("n1")
     assert bench.step(100.0) == RUN and bench.step(PLANNER_AWAY_S - 1).event
@@ -144,11 +146,34 @@ def test_a_waiting_run_is_outdated_by_a_later_plan_or_an_open_run_unless_a_membe
     passed = due_event("backup", AT - GAP_S)
     events = due_event("backup", AT), passed, replace(passed, attempt=1), replace(passed, ltime=7)
 
-    def outdated():
-        return [is_outdated(bench, "backup", event, 100.0) for event in events]
+    def outdated(earliest=0):
+        return [is_outdated(bench, "backup", event, earliest, 100.0) for event in events]
 
-    assert outdated() == [False, True, False, False]
+    assert outdated() == outdated(AT) == [False, True, False, False]
+    assert outdated(AT + GAP_S) == [True, True, False, False]
     bench.put(0.0, start=Start(1, AT, "n2"))
     assert outdated() == [True, True, True, False]
     bench.put(0.0, success=Result(1, AT, "n2"))
     assert outdated() == [False, True, False, False]
+
+
+def test_a_run_starts_until_the_grace_is_over_and_is_then_skipped():
+    bench = Bench()
+    bench.put(0.0, start=Start(7, AT - GAP_S, "n2"), success=Result(7, AT - GAP_S, "n2"))
+    assert bench.step(100.0 + GRACE_S) == RUN
+    step = bench.step(101.0 + GRACE_S)
+    assert (step.event, step.due.at, step.skip) == (None, AT + GAP_S, Skip(7, AT, 0, "n1"))
+    assert Bench(catches_up=True).step(101.0 + GRACE_S) == RUN
+
+
+def test_a_skip_lasts_until_a_later_start_even_one_that_was_not_known():
+    state = JobState(start=Start(7), skip=Skip(7, AT))
+    assert state.has_skipped and JobState(skip=Skip(0, AT)).has_skipped
+    assert not state._replace(start=Start(8)).has_skipped and not JobState().has_skipped
+
+
+def test_only_the_planner_moves_a_due_time_that_is_ahead():
+    other_tzdata = PLAN._replace(at=AT + 60, lead_s=160)
+    bench = Bench("n2", other_tzdata)
+    assert (bench.step(0.0), bench.step(2 * TURN_S)) == (Step(pause_s=160.0), Step(pause_s=160.0 - 2 * TURN_S))
+    assert Bench("n1", other_tzdata).step(0.0).due.at == AT

@@ -77,7 +77,9 @@ def test_a_full_table_makes_room_only_by_dropping_a_removed_job_for_an_active_on
 
 def test_values_are_limited_and_further_ones_ignored():
     table = JobTable()
-    table.merge_rows([b'["x",[1,"\\ud800",1,-5,"new"],[%d,%d],[],[],[],[],[],[],[],[],["new"]]' % (2**70, 2**70)], 0.0)
+    table.merge_rows(
+        [b'["x",[1,"\\ud800",1,-5,"new"],[%d,%d],[],[],[],[],[],[],[],[],[],[],["new"]]' % (2**70, 2**70)], 0.0
+    )
     assert table.get("x", 0.0) == JobState(Setup(1, "\ufffd", 1, 0), Start(ORDER_MAX, SECONDS_MAX))
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from gossipd.daemon.rpc.commands import COMMANDS
 from tests.support.screens import assert_screen
-from tests.unit.daemon.rpc.fakes import NEW_JOB, WEEKDAYS, a_job
+from tests.unit.daemon.rpc.fakes import NEW_JOB, WEEKDAYS, a_job, a_member
 
 NOW = 1_700_003_700
 
@@ -111,3 +111,49 @@ def test_an_isolated_node_does_not_deny_that_a_job_exists(ctl, monkeypatch):
     monkeypatch.setattr("gossipd.ctl.commands.jobs.doubt_about_list", lambda *_: "this node is isolated")
     status, _, err = ctl("jobs", "run", "backup")
     assert status == 1 and "this node is isolated" in err
+
+
+def test_screen_of_the_output_of_a_job(transcript, daemon):
+    daemon.backend.jobs = [a_job()]
+    text = transcript("jobs output backup", "jobs output", "jobs output backup --for 1h", columns=80)
+    daemon.backend.output = {"Output": b"a\tb\r\n\x1b[2J\xff", "LeftOut": 9, "Running": True}
+    text += transcript("jobs output backup", columns=80)
+    daemon.backend.output = {"Output": b""}
+    assert_screen("jobs/output", text + transcript("jobs output backup", columns=80))
+
+
+def test_a_pause_replaces_the_earlier_one_of_its_job_and_names_the_runners_that_ignore_it(ctl, daemon):
+    backend, changes = daemon.backend, []
+    pauses = [backend.alerts.SILENCE | {"Id": name, "Check": f"pause:{name}"} for name in ("backup", "report")]
+
+    async def change_silence(command):
+        changes.append(command)
+        members = {"Confirmed": ["alpha"], "Unconfirmed": [], "Unsupported": ["beta", "gamma"], "Failed": []}
+        return {"Silence": pauses[0], "Saved": True, **members}
+
+    backend.jobs = [a_job(**WEEKDAYS), NEW_JOB]
+    backend.alerts.silences, backend.alerts.change_silence = lambda: pauses, change_silence
+    assert ctl("jobs", "pause", "backup", "--for", "3h")[0] == 0
+    added, ended = changes
+    assert (added.check, added.length_s, ended.silence_id) == ("pause:backup", 10800, "backup")
+    backend.member_list[1] = a_member("beta", 12, tags={"once:backup": "yes"})
+    backend.members_version += 1
+    status, _, err = ctl("jobs", "pause", "backup", "--for", "3h")
+    assert status == 4 and err.endswith("too old: beta\n")
+    assert "job backup (paused)" in ctl("silence", "list")[1]
+
+
+@pytest.mark.parametrize(
+    ("words", "status", "text"),
+    [
+        ("pause backup", 2, "--for"),
+        ("pause backup --for 3", 2, "unit"),
+        ("pause report --for 3h", 1, "no schedule"),
+        ("resume backup", 0, "is not paused"),
+        ("list", 0, "paused for 1h"),
+    ],
+)
+def test_pauses_that_cannot_be_made_or_ended_are_explained(ctl, daemon, words, status, text):
+    daemon.backend.jobs = [a_job(**WEEKDAYS, PausedUntil=NOW + 3600), NEW_JOB]
+    code, out, err = ctl("jobs", *words.split())
+    assert code == status and text in out + err

@@ -34,6 +34,7 @@ YEAR_S = 365 * DAY_S
 EVERY_MINUTE = scheduled("* * * * * UTC")
 EVERY_OTHER_MINUTE = scheduled("*/2 * * * * UTC")
 DAILY = scheduled("1 8 * * * UTC")
+CATCHING_UP = scheduled("1 8 * * * UTC", catch_up=True)
 
 
 def starts(cluster):
@@ -182,7 +183,7 @@ async def test_a_member_pauses_only_after_a_large_step_of_its_clock(tmp_path, st
 @pytest.mark.parametrize("cause", ["off", "suspended"])
 @in_virtual_time
 async def test_due_times_while_all_were_away_share_one_late_run_without_an_alert(tmp_path, cause):
-    async with job_cluster(tmp_path, scheduled("0 9 * * * UTC"), size=3) as cluster:
+    async with job_cluster(tmp_path, scheduled("0 9 * * * UTC", catch_up=True), size=3) as cluster:
         if cause == "off":
             await cluster.kill(1, 2, 3)
         cluster.step_clocks(3 * DAY_S)
@@ -257,7 +258,7 @@ async def test_the_run_of_a_departed_member_holds_the_next_one_back_only_briefly
 
 @in_virtual_time
 async def test_a_job_whose_members_are_all_gone_is_reported_and_runs_when_one_returns(tmp_path):
-    async with job_cluster(tmp_path, DAILY) as cluster:
+    async with job_cluster(tmp_path, CATCHING_UP) as cluster:
         await cluster.kill(1, 2)
         await trio.sleep_until(60 + GRACE_S + 40)
         assert cluster.states() == {"no member"} and len(cluster.subjects()) == 1
@@ -330,7 +331,7 @@ async def test_observers_that_are_cut_off_report_no_miss_even_just_after_the_spl
 
 @in_virtual_time
 async def test_an_observer_that_has_stalled_through_a_run_reports_no_miss(tmp_path):
-    async with job_cluster(tmp_path, DAILY, size=3) as cluster:
+    async with job_cluster(tmp_path, CATCHING_UP, size=3) as cluster:
         # All members stall, and the first two continue just before the observer.
         skip_to(60 + 2 * GRACE_S)
         cluster.split(3)
@@ -535,7 +536,7 @@ async def test_a_due_time_that_a_wrong_clock_has_run_a_day_early_runs_when_it_co
 
 @in_virtual_time
 async def test_a_removal_on_one_member_keeps_a_run_that_waits(tmp_path):
-    async with job_cluster(tmp_path, scheduled(), size=2) as cluster:
+    async with job_cluster(tmp_path, scheduled(catch_up=True), size=2) as cluster:
         cluster.scripts["backup"] = Script(480)
         await trio.sleep_until(750)
         cluster.reload(2, MAIL)
