@@ -5,10 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from fnmatch import fnmatch
 
 import pytest
 
 from tests.packages.conftest import API_WITH_LABELS, follow_events, wait_until_whole
+from tests.packages.test_cronsim import install_cronsim
 from tests.support.api_client import connect, read
 from tests.support.booted import Booted, Failed
 from tests.support.pings import Pings
@@ -16,6 +18,7 @@ from tests.support.processes import WAIT_S, Watch
 
 EXPOSURE_MAX = 1.3  # Of this, 0.1 is for netlink, through which the daemon identifies local TCP clients.
 MEMBER_EVENTS = ("member-join", "member-leave", "member-failed", "member-update", "member-reap")
+JOB = '[[job]]\nname = "{0}_dump"\nschedule = "@yearly"\nuser = "{0}"\nrun = "ls /{0}s | cat; echo {0} | tee dump"\n'
 
 
 @contextmanager
@@ -147,6 +150,31 @@ def test_the_sandboxed_daemon_reads_migrated_settings_and_tells_the_users_of_tcp
     finally:
         web1.run("rm -f /etc/gossipd/api.toml /etc/gossipd/50-serf.toml && systemctl restart gossipd")
     wait_until_whole(cluster)
+
+
+def test_a_job_starts_in_its_users_home_fails_with_a_step_before_a_pipe_and_keeps_its_output(cluster):
+    web1, web2, _ = cluster.machines.values()
+    homes = {"root": "/root", "ann": "/home/ann"}
+    web1.run("useradd -m ann && mkdir /anns")  # Only root's `ls` fails.
+    web1.write("/etc/gossipd/jobs.toml", "".join(map(JOB.format, homes)))
+    try:
+        install_cronsim(web1)
+        web1.run("systemctl reload gossipd")
+        for user, state in (("root", "failed"), ("ann", "succeeded")):
+            web2.wait(f"gossipctl jobs | grep '^{user}_dump  *not run'", WAIT_S)
+            web2.run(f"gossipctl jobs run {user}_dump")
+            web2.wait(f"gossipctl jobs | grep '^{user}_dump  *{state} '", WAIT_S)
+            assert web1.run(f"cd {homes[user]} && stat -c %U dump") == f"{user}\n"
+
+        output = web2.run("gossipctl jobs output root_dump")
+        assert fnmatch(output, "ls: */roots*\ngossipd: line 1 * status 2\nroot\n"), output
+        web1.run("systemctl restart gossipd-handlers")
+        assert [web2.run(f"gossipctl jobs output {user}_dump") for user in homes] == [output, "ann\n"]
+
+        logged = web1.wait("journalctl -o cat GOSSIPD_JOB=ann_dump | grep .", WAIT_S)
+        assert logged == "handlers: ann_dump | ann\n"
+    finally:
+        web1.run("rm /etc/gossipd/jobs.toml && systemctl reload gossipd")
 
 
 def test_the_sandbox_is_as_tight_as_promised(cluster):
