@@ -38,10 +38,10 @@ def keys_of(machine: Machine) -> set[str]:
         return set(client.list_keys().keys)
 
 
-def cluster(lab: Lab, *names: str) -> list[Machine]:
+def cluster(lab: Lab, *names: str, key: str = OLD) -> list[Machine]:
     machines = [Machine(name, lab) for name in names]
     for machine in machines:
-        write_key(machine, OLD)
+        write_key(machine, key)
         machine.start()
     for machine in machines[1:]:
         machine.node.join(machines[0].node.gossip)
@@ -59,6 +59,16 @@ def test_a_new_key_on_every_member_shuts_out_the_old_one_after_a_reload_and_afte
             stale.node.join(machine.node.gossip)
     wait_until(lambda: reached(web1.node) == {"web1", "web2"}, "the members with the new key find each other")
     assert reached(stale.node) == {"stale"}
+
+
+def test_a_reload_that_moves_a_machine_to_another_cluster_brings_no_pause_there(lab):
+    mover, _ = cluster(lab, "mover", "staging")
+    web1, _ = cluster(lab, "web1", "web2", key=NEW)
+    with mover.node.client() as client, web1.node.client() as production:
+        client.add_silence(900, "new disk", check="pause:backup")
+        reload_with(mover, NEW)
+        mover.node.join(web1.node.gossip)
+        assert client.silences() == production.silences() == []
 
 
 def test_the_advice_undoes_a_mistaken_key(lab):

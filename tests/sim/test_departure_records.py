@@ -21,6 +21,7 @@ from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.claim_verification import ClaimVerifier
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.errors import WireError
+from gossipd.model.health.silences import Silence
 from tests.sim.checkers import status_at
 from tests.sim.histories.fleet import Fleet
 from tests.sim.histories.mails import mails_of
@@ -163,9 +164,11 @@ def test_nor_does_it_bring_the_jobs_of_that_cluster():
         fleet.apply(step)
     for name in ("a", "s"):
         world.hosts[name].core.jobs.merge(f"of-{name}", JobState(Setup(1, name, 1)), world.now)
+        world.hosts[name].core.silences.merge(Silence(id=name, since=world.now, length_s=900), world.now)
     for step in ("wait 5", "heal", "wait 70"):
         fleet.apply(step)
     assert [host.core.jobs.names() for host in world.running()] == [["of-a"]] * 3
+    assert [[one.id for one in host.core.silences.active(world.now)] for host in world.running()] == [["a"]] * 3
 
 
 def test_even_if_a_seed_has_first_led_it_to_itself():

@@ -103,12 +103,12 @@ class Planner:
         is_planner = has_planner and due.member == node.name
         has_own_time = is_planner or agrees or not has_planner
         clock = wall_time if has_own_time else due.at + due.late_s
-        owed_at = self._owed_at(calendar, due, clock)
-        is_paused = any(pause_of(node, self._name, at) for at in (now, now - (clock - owed_at)))
+        owed_at = self._owed_at(calendar, due, clock, now)
         is_too_late = 0 < owed_at < clock - GRACE_S and not calendar.catches_up
-        owed = None if not owed_at or is_paused or is_too_late else self._event(due, owed_at)
-        self.earliest = SECONDS_MAX if owed_at and not owed else owed_at
-        self.owed_at = owed_at if owed and not is_running(node, state, now) else inf
+        owed = self._event(due, owed_at) if owed_at and not is_too_late else None
+        is_paused = pause_of(node, self._name, now)
+        self.earliest = SECONDS_MAX if is_too_late or is_paused else owed_at
+        self.owed_at = owed_at if owed and not (is_paused or is_running(node, state, now)) else inf
         at, attempt = (due.at, due.attempt) if owed else self._upcoming(calendar, due, clock)
         rank = members.index(node.name) if node.name in members else TURNS_MAX
         turn_s = min(rank, TURNS_MAX) * TURN_S
@@ -120,7 +120,7 @@ class Planner:
             if pause_s := self._wait_s(due.order, 0.0 if is_urgent else turn_s, now):
                 return Step(pause_s=pause_s)
             moved = _moved(due, node.name if has_own_time else due.member, at, calendar.next_due(at) - at, clock)
-            is_news = is_too_late and not (is_paused or state.has_skipped)
+            is_news = is_too_late and not state.has_skipped
             skip = Skip(state.start.order, owed_at, member=node.name) if is_news else Skip()
             return Step(due=moved._replace(attempt=attempt), skip=skip, pause_s=0.0)
         if self.owed_at == inf:
@@ -143,12 +143,15 @@ class Planner:
     def _is_over(self, due: Due, clock: float) -> bool:
         return due.at <= clock or self._has_started(self._event(due, due.at))
 
-    def _owed_at(self, calendar: Calendar, due: Due, clock: float) -> int:
-        """Return the last due time if it has passed without a run, and otherwise 0."""
-        if not 0 < due.at <= clock:
-            return 0
-        at = max(calendar.last_due(clock), due.at)  # An edit does not cancel a run that is due.
-        return 0 if self._has_started(self._event(due, at)) else at
+    def _owed_at(self, calendar: Calendar, due: Due, clock: float, now: float) -> int:
+        """Return the last due time outside the pauses if it has passed without a run, and otherwise 0."""
+        until = clock
+        while 0 < due.at <= until:
+            at = max(calendar.last_due(until), due.at)  # An edit does not cancel a run that is due.
+            if not (pause := pause_of(self._node, self._name, now, clock - at)):
+                return 0 if self._has_started(self._event(due, at)) else at
+            until = min(clock - (now - pause.since), at - 1)
+        return 0
 
     def _upcoming(self, calendar: Calendar, due: Due, clock: float) -> tuple[int, int]:
         """Return the next due time that needs a run, and its attempt. Some have had one if the clock has gone back."""

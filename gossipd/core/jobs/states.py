@@ -72,11 +72,16 @@ def other_members_with(node: Node, name: str) -> list[Member]:
     return [one for one in (*node.members(), *node.unlisted()) if one.name != node.name and has_job(one, name)]
 
 
-def pause_of(node: Node, name: str, moment: float) -> Silence | None:
-    """Return the pause of a job that covers a moment in monotonic seconds. One that was ended covers none."""
+def pause_of(node: Node, name: str, now: float, ago_s: float = 0.0) -> Silence | None:
+    """Return the pause of a job that is in effect, or was so `ago_s` ago."""
     alias = silence_alias(PAUSE + name)
-    pauses = [one for one in node.silences.active(moment) if one.service == alias and one.since <= moment]
-    return pauses[-1] if pauses else None
+    return next((one for one in node.silences.covering(now - ago_s, now) if one.service == alias), None)
+
+
+def is_cut_off_from_runners(node: Node, name: str, now: float) -> bool:
+    """Return True if another member with the job probably runs it. This one keeps a due time until that is known."""
+    is_undecided = node.isolated_since is not None and len(node.job_members.live(name)) > 1
+    return is_undecided or any(node.job_members.has_job(one, name) for one in node.doubtful_failures(now))
 
 
 def lost_since(node: Node, state: JobState, wall_time: float, now: float) -> float | None:
@@ -121,7 +126,7 @@ class _Case:
         self._grace_s = _grace_s(node)
         self._delay_s = state.due.late_s - state.due.excused_s if state.schedule.text and state.due.at else 0.0
         self._is_paused = bool(pause_of(node, name, now))
-        is_excused = self._is_paused or pause_of(node, name, now - state.due.late_s)
+        is_excused = self._is_paused or pause_of(node, name, now, state.due.late_s)
         self.is_delayed = self._delay_s > self._grace_s and not is_excused
 
     def no_member(self) -> Judgement | None:
@@ -179,6 +184,9 @@ class _Case:
         member = self.running_on or self.members[0]
         reason = f"the job {self._name} has not started at its due time"
         remedy = advise(f"check that {member} has its schedule and an idle script, and there, run:", OUTPUT_COMMAND)
+        if is_cut_off_from_runners(node, self._name, self._now):
+            reason = f"the job {self._name} waits here, because its other members are unreachable and may have run it"
+            remedy = advise("if they are gone for good, forget them; to see them, run:", command("gossipctl members"))
         return self._late(JobStatus.MISSED, member, self._now - self._delay_s, reason, remedy)
 
     def overdue(self) -> Judgement | None:

@@ -38,11 +38,12 @@ class LogEntry(NamedTuple):
 class SharedLog:
     """Passes the entries of all members to the `listeners`."""
 
-    def __init__(self, local_name: str, queries: Queries, jobs: JobTable) -> None:
+    def __init__(self, local_name: str, queries: Queries, jobs: JobTable, has_peers: Callable[[], bool]) -> None:
         self.listeners: list[Callable[[LogEntry], None]] = []
         self._local_name = local_name
         self._queries = queries
         self._jobs = jobs
+        self._has_peers = has_peers
         self.unsent_rows: dict[str, JobState] = {}
         self._rows_sent = TokenBucket(ROWS_PER_S, ROWS_AT_ONCE)
         self._sent = {kind: TokenBucket(ENTRIES_PER_S, ENTRIES_AT_ONCE) for kind in (ALERT, JOB)}
@@ -70,6 +71,8 @@ class SharedLog:
 
     def send(self, kind: str, text: bytes, now: float, out: list[Effect]) -> None:
         """Broadcast one message. The caller limits the rate."""
+        if not self._has_peers():  # It would stay in the queue. A member that arrives gets the rows by push/pull.
+            return
         with suppress(CommandError):  # The settings may allow no query of this size.
             self._queries.send(StartQuery(PING), _ignore, _ignore, now, out, log=b"%b %b" % (kind.encode(), text))
 

@@ -83,7 +83,7 @@ class StaleDepartures(Component):
             unknown = {name for name in unknown if self._status_ltime(name) < state.horizon}
         self._withhold(unknown | ((self._names & self._snapshot.withheld) - recorded), out)
         if self._snapshot.is_rekeyed and state.has_live_member_besides(self._local_name):
-            self._snapshot.clear_rekeyed()
+            self._snapshot.set_rekeyed(False)
             self._memberlist.gossiper.catch_up(now)  # The peer has got no records yet.
         self._remember(state, listed, now)
 

@@ -80,6 +80,8 @@ class Silencer(Component):
         silence = self._silences.get(command.silence_id)
         if silence is None:
             raise CommandError(f"no silence has the ID {command.silence_id!r}")
+        if paused_job(silence.check):  # A member that is away must learn which due times it has covered.
+            silence = replace(silence, length_s=min(silence.length_s, now - silence.since))
         self._send(replace(silence, is_ended=True), id, now, out)
 
     def on_join(self, member: Member, now: float, out: list[Effect]) -> None:
@@ -97,13 +99,16 @@ class Silencer(Component):
     def _send(self, silence: Silence, id: int, now: float, out: list[Effect]) -> None:
         """Send a record to all members, including this node, and reply when they have answered."""
         confirmed: dict[str, None] = {}
+        stored: set[str] = set()
 
         def on_response(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
             if answer.payload == _confirmation(silence):
                 confirmed[answer.source] = None
+            elif answer.payload == STORED:
+                stored.add(answer.source)
 
         def on_end(outcome: QueryOutcome, now: float, out: list[Effect]) -> None:
-            unsupported = set(outcome.acked).difference(confirmed)
+            unsupported = stored.union(outcome.acked).difference(confirmed)
             failed = set(self._roster.departures.failed).difference(confirmed, unsupported)
             # Just after a start, the members in the snapshot may well be up, but they are no recipients yet.
             restored = self._roster.departures.restored_members()

@@ -42,6 +42,11 @@ class Silences:
         active = (silence for silence in self._records.values() if silence.is_active(now))
         return sorted(active, key=lambda silence: (silence.until, silence.id))
 
+    def covering(self, moment: float, now: float) -> list[Silence]:
+        """Return the silences that are or were in effect at a moment. An ended one counts only up to `now`."""
+        silences = (one for one in self._records.values() if one.since <= moment < one.until)
+        return [one for one in silences if not one.is_ended or one.until <= now + TOLERANCE_S]
+
     def get(self, id: str) -> Silence | None:
         return self._records.get(id)
 
@@ -86,4 +91,5 @@ class Silences:
 
 def _combine(known: Silence, other: Silence) -> Silence:
     is_better = (other.is_restored, other.until + TOLERANCE_S) < (known.is_restored, known.until)
-    return replace(other if is_better else known, is_ended=known.is_ended or other.is_ended)
+    length_s = min(known.length_s, other.length_s)  # The end of a pause shortens it.
+    return replace(other if is_better else known, length_s=length_s, is_ended=known.is_ended or other.is_ended)

@@ -16,6 +16,7 @@ from gossipd.core.events import UserEvent
 from gossipd.core.jobs.plan import Calendar, Planner, due_event, resignation
 from gossipd.core.jobs.record import payload_digest
 from gossipd.core.jobs.requests import Answer, Request, request_key
+from gossipd.core.jobs.states import is_cut_off_from_runners
 from gossipd.core.jobs.table import JUST_NOW, SECONDS_MAX, JobState
 from gossipd.core.serf.ledger_exchange import SharedLedger
 from gossipd.daemon.engine import Engine
@@ -109,7 +110,7 @@ class Scheduler:
         if now < self._calm_at or node.is_adding_members or (now < self._joining_until and self._awaits_members()):
             self.owed_at = 0.0
             return 1.0
-        if self._is_cut_off_from_runners(now):
+        if is_cut_off_from_runners(node, self._name, now):
             return 1.0
         if not self._compare_schedules(state, wall_time):
             self._resign(state)
@@ -130,12 +131,6 @@ class Scheduler:
             if is_urgent or self.owed_at <= self._first_owed_at():
                 self._enqueue(self.job.handler, step.event)
         return min(step.pause_s, 1.0 if step.event or is_leading else TICK_S)
-
-    def _is_cut_off_from_runners(self, now: float) -> bool:
-        """Return True if another member with the job probably runs it. A due time is kept until that is known."""
-        node = self._engine.node
-        is_undecided = node.isolated_since is not None and len(node.job_members.live(self._name)) > 1
-        return is_undecided or any(node.job_members.has_job(one, self._name) for one in node.doubtful_failures(now))
 
     def _compare_scripts(self, state: JobState, wall_time: float) -> None:
         """Report a fault if another member has another script or user, unless that is a recent edit."""
@@ -200,12 +195,13 @@ class Scheduler:
         return replace(event, ltime=0, is_replay=False, attempt=state.start.order or state.setup.order)
 
     def _last_due_event(self, state: JobState) -> UserEvent | None:
-        """Return the event of the last due time if that was skipped, or if the last run was for it."""
+        """Return the event of the last due time if that has had no run, or if the last run was for it."""
         try:
             event = due_event(self._name, last_due(state.schedule.text, self._engine.wall_time()))
         except ValueError:  # The job has no schedule that this member can follow.
             return None
-        return event if state.has_skipped or payload_digest(event) == state.payloads.last else None
+        has_had_none = state.has_skipped or (state.due.at and state.due.late_s > GRACE_S)
+        return event if has_had_none or payload_digest(event) == state.payloads.last else None
 
 
 def _next_times(schedule: str, after: float) -> list[float]:

@@ -17,7 +17,7 @@ import trio
 from gossipd.core.guard import Guard
 from gossipd.core.jobs.failed_runs import digest_of
 from gossipd.daemon.handlers.launch.launcher import Finish
-from gossipd.daemon.handlers.launch.process import ProcessResult, ScriptProcess
+from gossipd.daemon.handlers.launch.process import FLOOD_PAUSE_S, ProcessResult, ScriptProcess
 from gossipd.daemon.log.fields import journal_fields
 from gossipd.daemon.log.output import MESSAGE_BYTES_MAX
 from gossipd.daemon.state.files import FILE_MODE, read_small_file, replace_file
@@ -27,6 +27,8 @@ from gossipd.model.commands.live_output import JOB_OUTPUT_BYTES_MAX, Piece, Piec
 
 SAVE_INTERVAL_S = 1.0  # While a job writes, its file is replaced this often.
 SAVE_WAIT_S = 2.0  # A disk that hangs holds up a job's result for this long.
+LINES_AT_ONCE = 50  # A pause follows, so that a script that writes endlessly leaves time for other work.
+FLUSH_S = 10.0  # The last lines have this long to be logged after the script's end.
 
 log = logging.getLogger("gossipd.handlers")
 
@@ -37,7 +39,7 @@ class _Output:
         self._start = start
         self._tail = b""
         self._size = 0
-        self._unfinished_line = b""
+        self._lines = [b""]  # These have yet to be logged. The last one is unfinished.
         self.is_saved = False
 
     def encode(self) -> bytes:
@@ -47,15 +49,17 @@ class _Output:
         """Take a piece of the output, or b"" at its end. The script waits while its lines are logged."""
         self._size += len(data)
         self._tail = (self._tail + data)[-JOB_OUTPUT_BYTES_MAX:]
-        self.is_saved = False
-        *lines, self._unfinished_line = (self._unfinished_line + data).split(b"\n")
-        if len(self._unfinished_line) > (MESSAGE_BYTES_MAX if data else 0):
-            lines.append(self._unfinished_line)
-            self._unfinished_line = b""
+        self.is_saved = self.is_saved and not data
+        lines = self._lines
+        lines += (lines.pop() + data).split(b"\n")
+        if len(lines[-1]) > (MESSAGE_BYTES_MAX if data else 0):
+            lines.append(b"")
         fields = journal_fields((), GOSSIPD_JOB=self._job)
-        for line in lines:
-            log.info("%s | %s", self._job, line.decode(errors="backslashreplace").expandtabs(), extra=fields)
-            await trio.lowlevel.cancel_shielded_checkpoint()
+        while count := min(len(lines) - 1, LINES_AT_ONCE):
+            for line in lines[:count]:
+                log.info("%s | %s", self._job, line.decode(errors="backslashreplace").expandtabs(), extra=fields)
+            del lines[:count]
+            await trio.sleep(FLOOD_PAUSE_S)
 
 
 class JobOutputs:
@@ -95,8 +99,10 @@ class JobOutputs:
                 result = await process.finish(timeout_s, on_near_timeout)
                 tasks.cancel_scope.cancel()
         finally:
-            await output.add(b"")
             await save()
+            with trio.move_on_after(FLUSH_S) as scope:
+                scope.shield = True
+                await output.add(b"")
         if output.is_saved and self._unsaved.get(id) is output:
             del self._unsaved[id]
         return result

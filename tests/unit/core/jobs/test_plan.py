@@ -37,7 +37,7 @@ class Bench:
 
     def __init__(self, name="n1", due=PLAN, live=("n1", "n2", "n3"), skew_s=0.0, catches_up=False):
         self.calendar = CALENDAR._replace(catches_up=catches_up)
-        self.silences = SimpleNamespace(active=lambda now: [])
+        self.silences = SimpleNamespace(covering=lambda moment, now: [])
         self.name = name
         self.skew_s = skew_s
         self.jobs = JobTable()

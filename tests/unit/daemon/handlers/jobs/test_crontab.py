@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from math import inf
 
 import pytest
 import trio
 
+from gossipd.config.handlers import TIMEOUT_S
 from gossipd.core.commands import AddSilence, EndSilence
 from gossipd.core.serf.tags import job_list_id
 from gossipd.daemon.handlers.jobs.scheduler import DIFFERENCE_S, JOINING_S, LEAD_S, TICK_S
@@ -24,6 +26,7 @@ from tests.unit.daemon.handlers.jobs.test_scheduler import (
     runners,
     skip_to,
     starts,
+    state_on,
 )
 from tests.unit.daemon.handlers.support import Script
 
@@ -90,9 +93,7 @@ async def test_the_skip_of_a_member_that_has_started_alone_ends_when_it_learns_o
 @in_virtual_time
 async def test_a_run_that_was_waiting_at_a_stop_is_judged_anew(tmp_path, handler, expected):
     async with job_cluster(tmp_path, handler, size=1) as cluster:
-        slots = cluster.live[1].dispatcher._executor._slots
-        while slots.value:
-            slots.acquire_nowait()
+        cluster.live[1].dispatcher.jobs.of(handler).claim = lambda event: trio.sleep_forever()
         await trio.sleep_until(70)
         for off_s in DAY_S + 3600, 0:
             await switch_off_for(cluster, off_s)
@@ -121,7 +122,36 @@ async def test_jobs_with_one_script_run_side_by_side(tmp_path):
         assert starts(cluster) == [60, 60]
 
 
+@in_virtual_time
+async def test_long_jobs_hold_up_neither_each_other_nor_alerts(tmp_path, monkeypatch):
+    monkeypatch.setattr("gossipd.daemon.handlers.dispatch.executor.CHILDREN_MAX", 1)
+    async with job_cluster(tmp_path, DAILY, scheduled("1 8 * * * UTC", "report"), candidates=1, size=1) as cluster:
+        cluster.scripts |= {"backup": Script(3600), "report": Script(status=1)}
+        await trio.sleep_until(100)
+        assert starts(cluster) == [60] and len(cluster.subjects()) == 1
+
+
 # Absences
+
+
+@in_virtual_time
+async def test_a_job_without_a_time_limit_has_no_result_some_time_after_its_daemon_has_stopped(tmp_path):
+    async with job_cluster(tmp_path, replace(DAILY, timeout_s=inf), size=3) as cluster:
+        cluster.scripts["backup"] = Script(DAY_S)
+        await trio.sleep_until(70)
+        assert state_on(cluster, 3).start.timeout_s == TIMEOUT_S
+
+
+@in_virtual_time
+async def test_the_last_member_runs_the_job_once_the_others_are_forgotten(tmp_path):
+    async with job_cluster(tmp_path, CATCHING_UP, size=3) as cluster:
+        await cluster.kill(2, 3)
+        await trio.sleep_until(60 + 2 * GRACE_S)
+        assert not starts(cluster)
+        for number in 2, 3:
+            await cluster.forget(number)
+        await trio.sleep(5)
+        assert due_times(cluster) == [60]
 
 
 @in_virtual_time
@@ -129,6 +159,7 @@ async def test_a_member_that_is_cut_off_leaves_the_run_to_the_cluster(tmp_path):
     async with job_cluster(tmp_path, DAILY, size=3) as cluster:
         cluster.split(1)
         await trio.sleep_until(60 + 2 * GRACE_S)
+        assert "waits here" in cluster.troubles(1)[0] and not any("due time" in one for one in cluster.subjects())
         cluster.split()
         await trio.sleep(90)
         assert (runners(cluster), cluster.states()) == (["n2"], {"succeeded"})
@@ -195,12 +226,26 @@ async def test_a_paused_job_can_be_run_by_hand_and_resumed(tmp_path):
 
 
 @in_virtual_time
-async def test_a_due_time_in_a_pause_is_not_owed_by_members_that_return_after_it(tmp_path):
-    async with job_cluster(tmp_path, CATCHING_UP, size=3) as cluster:
-        await pause(cluster, 300)
+async def test_a_run_that_was_owed_before_a_pause_follows_it(tmp_path):
+    async with job_cluster(tmp_path, scheduled("1,5 8 * * * UTC", catch_up=True), size=4) as cluster:
+        await cluster.kill(1, 2)
+        await trio.sleep_until(200)
+        await pause(cluster, 200)
+        cluster.boot(1, 2)
+        await trio.sleep_until(450)
+        assert due_times(cluster) == [60] and starts(cluster)[0] >= 400
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+@in_virtual_time
+async def test_a_due_time_in_a_pause_is_not_owed_by_members_that_return_after_it(tmp_path, is_resumed):
+    async with job_cluster(tmp_path, CATCHING_UP, size=4) as cluster:
+        silence = (await pause(cluster, 3600 if is_resumed else 300)).silence
         await cluster.kill(1, 2)
         await trio.sleep_until(320)
         assert cluster.states() == {"not run"}
+        if is_resumed:
+            await cluster.live[3].engine.result_of(EndSilence(silence.id))
         cluster.boot(1, 2)
         await trio.sleep(2 * GRACE_S)
         assert (starts(cluster), cluster.subjects(), cluster.record(3)["NextRun"]) == ([], [], EPOCH + DAY_S + 60)
@@ -262,3 +307,10 @@ async def test_members_with_lists_are_known_to_all_and_follow_those_with_tags(tm
         await trio.sleep_until(370)
         assert runners(cluster)[2:] == ["n2", "n2"] and cluster.states(FILLERS[1].once) == {"succeeded"}
         assert cluster.states(FILLERS[0].once) == {"no member"}
+
+
+@in_virtual_time
+async def test_a_member_that_is_alone_queues_no_news_of_its_runs(tmp_path):
+    async with job_cluster(tmp_path, DAILY, size=1) as cluster:
+        await trio.sleep_until(70)
+        assert starts(cluster) == [60] and not cluster.live[1].engine.node.serf._queues._query
