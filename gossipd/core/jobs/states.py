@@ -13,8 +13,8 @@ unknown    The member of the open run is not alive.                         stay
 the rest   running, dismissed, succeeded, not run                           ends
 
 A delay is never recorded, and any later start outdates a skip, so the mistake of a member that was cut off cannot
-spread. A paused job is neither late nor in need of a member. While it is too early to tell
-whether `no member` or `missed` applies, as after a restart, an alert stays too.
+spread. A paused job is neither late nor in need of a member. While it is too early to tell whether `no member` or
+`missed` applies, as after a restart, an alert stays too.
 """
 
 from __future__ import annotations

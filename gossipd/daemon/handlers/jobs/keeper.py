@@ -14,6 +14,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from functools import partial
+from itertools import chain
 from math import ceil, inf
 from zlib import crc32
 
@@ -93,7 +94,7 @@ class JobKeeper:
         digests = (digest for name in self._table.names() for digest in unsuccessful(self.state(name)))
         sent = {digest: self.sent[digest] for digest in digests if digest in self.sent}
         heading = json.dumps([int(self._engine.wall_time()), self._limits, self._schedules, sent, self._scripts])
-        lists = self._table.lists.rows([*self._node.members(), *self._node.iter_unlisted()])
+        lists = self._table.lists.rows(chain(self._node.members(), self._node.iter_unlisted()))
         return b"\n".join([heading.encode(), *rows, *lists]) if rows else b""
 
     def merge(self, encoded: bytes) -> None:

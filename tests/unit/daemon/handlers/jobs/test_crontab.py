@@ -12,6 +12,9 @@ from gossipd.config.handlers import TIMEOUT_S
 from gossipd.core.commands import AddSilence, EndSilence
 from gossipd.core.serf.tags import job_list_id
 from gossipd.daemon.handlers.jobs.scheduler import DIFFERENCE_S, JOINING_S, LEAD_S, TICK_S
+from gossipd.daemon.rpc.jobs import POLL_S, SPAWN_S, job_output
+from gossipd.errors import CommandError
+from gossipd.model.commands.live_output import Piece
 from gossipd.model.health.jobs import GRACE_S
 from gossipd.model.members.stops import StopKind
 from tests.support.job_cluster import EPOCH, MAIL, job, job_cluster, scheduled
@@ -314,3 +317,26 @@ async def test_a_member_that_is_alone_queues_no_news_of_its_runs(tmp_path):
     async with job_cluster(tmp_path, DAILY, size=1) as cluster:
         await trio.sleep_until(70)
         assert starts(cluster) == [60] and not cluster.live[1].engine.node.serf._queues._query
+
+
+# Outputs
+
+
+@in_virtual_time
+async def test_the_output_of_a_run_is_awaited_only_while_its_script_may_be_starting(tmp_path):
+    async with job_cluster(tmp_path, DAILY, size=1) as cluster:
+        cluster.scripts["backup"] = Script(30.0)
+        await cluster.run_job(1)
+        engine, started_at = cluster.live[1].engine, trio.current_time()
+
+        async def read_late(request):
+            return Piece(0, b"begun") if trio.current_time() > started_at + 1 else None
+
+        async def read_nothing(request):
+            return None
+
+        assert (await job_output(engine, read_late, "backup"))["Output"] == b"begun"
+        for _ in range(2):
+            with pytest.raises(CommandError, match="has not kept any"):
+                await job_output(engine, read_nothing, "backup")
+            assert trio.current_time() - started_at == pytest.approx(SPAWN_S, abs=1 + POLL_S)
