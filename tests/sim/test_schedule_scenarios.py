@@ -197,7 +197,8 @@ class Year:
         is_lost = all(run.end is None for run in runs)
         # From the other side of a split, a run that was in progress looks the same as one whose machine has crashed.
         seems_lost = is_lost or (fault.kind == "split" and 0 <= fault.begins_s - delay_s <= RUN_S + 1)
-        assert all(_is_vacancy(why, fault) or (seems_lost and "no result" in why) for _, why in alerts), story
+        for _, why in alerts:
+            assert _is_vacancy(why, fault) or _is_wait(why, fault) or (seems_lost and "no result" in why), story
         assert self.cluster.states(name) == {"no result" if is_lost else "succeeded"}, story
         if is_lost:
             assert alerts, story
@@ -225,6 +226,12 @@ class Year:
 def _is_vacancy(reason, fault):
     is_true = fault.leaves_no_runner and fault.lasts_s >= GRACE_S - ALERT_S
     return is_true and reason in ("has no live member", "has no reachable member")
+
+
+def _is_wait(reason, fault):
+    """A runner that is cut off alone cannot know whether the job has run, and says so once the start is late."""
+    is_alone = fault.kind == "split" and {*fault.numbers} in ({one} for one in RUNNERS)
+    return is_alone and fault.begins_s + fault.lasts_s > GRACE_S - ERROR_S and reason.startswith("waits here")
 
 
 def _midnight(day):
