@@ -38,7 +38,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         arguments = parse_flags(sys.argv[1:] if argv is None else argv)
         if arguments.check_only:
-            from gossipd.check.command import run_check  # A running daemon does not need it.
+            from gossipd.config_check.command import run_check  # A running daemon does not need it.
 
             run_check(arguments)
             return EXIT_OK

@@ -20,7 +20,6 @@ class HostInterface:
         self.local_node = serf.local_node  # This node's tags.
         self.member_clock = serf.clocks.member
         self.missed_departures = serf.missed_departures  # The members of the snapshot that are not listed yet.
-        self.replace_verdicts = serf.verdicts.replace  # What this node's checks have found.
         self.rolling_runs = serf.rolling_runs  # They ask whether a shutdown lies ahead.
         self.shared_log = serf.shared_log  # Entries for the history of all members.
         self.snapshot = serf.snapshot  # The content of the file, and its versions.

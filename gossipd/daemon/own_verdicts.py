@@ -11,11 +11,11 @@ from dataclasses import replace
 
 import trio
 
-from gossipd.core.checks.failures import Failure
-from gossipd.core.checks.table import NUMBER_MAX, TEXT_BYTES_MAX, Verdict, subject_of
-from gossipd.core.checks.troubles import VerdictTroubles
 from gossipd.core.effects import Effect
 from gossipd.core.node import Node
+from gossipd.core.plug_ins.failures import Failure
+from gossipd.core.verdicts.table import NUMBER_MAX, TEXT_BYTES_MAX, Verdict, subject_of
+from gossipd.core.verdicts.troubles import VerdictTroubles
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
 from gossipd.model.health.advice import Advice
@@ -72,7 +72,7 @@ class OwnVerdicts:
             Verdict(self._node.name, id, one.state, one.text, since=now - (wall_time - starts[id]))
             for id, one in by_id.items()
         ]
-        self._node.host.replace_verdicts(subject, verdicts, end, wall_time, now)
+        self._node.verdicts.replace(subject, verdicts, end, wall_time, now)
         self._has_changed.set()
 
     def troubles(self) -> list[Trouble]:

@@ -26,10 +26,10 @@ from unittest.mock import patch
 from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
 from gossipd.config.checks import CHECKS_MAX
-from gossipd.core.checks.table import Verdict, VerdictTable
 from gossipd.core.jobs.table import JOBS_MAX, JUST_NOW, JobState, Payloads, Result, Setup, Start, encode_row
 from gossipd.core.serf.messages import PushPullState, encode_push_pull
 from gossipd.core.serf.tags import TAGS_SINCE, decode_tags, encode_tags
+from gossipd.core.verdicts.table import Verdict, VerdictTable
 from gossipd.core.wire.messages import PushPullEntry
 from gossipd.daemon.handlers.dispatch.executor import CHILDREN_MAX
 from gossipd.model.health.checks import CheckState

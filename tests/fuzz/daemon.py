@@ -18,7 +18,7 @@ from gossipd.core.events import Event
 from gossipd.core.failures import ExchangeFailure
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.swim.config import SwimConfig
 from gossipd.core.wire.messages import Message
 from gossipd.daemon.engine import Engine

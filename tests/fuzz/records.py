@@ -11,11 +11,11 @@ from gossipd.core.alerting.incidents import Fact, Incident, Reported
 from gossipd.core.alerting.ledger import Ledger
 from gossipd.core.alerting.ledger_format import encode_ledger
 from gossipd.core.alerting.topics import Topic
-from gossipd.core.checks.table import VerdictTable
 from gossipd.core.events import UserEvent
 from gossipd.core.jobs.record import JobRecord, job_digest
 from gossipd.core.jobs.requests import Request, unsuccessful
 from gossipd.core.jobs.table import Due, JobState, JobTable, Payloads, Result, Schedule, Setup, Start, Wait, encode_row
+from gossipd.core.verdicts.table import VerdictTable
 from gossipd.core.wire.codec import pack
 from gossipd.errors import WireError
 from gossipd.model.commands.command_list import decode_list

@@ -138,7 +138,7 @@ def checked(
 ) -> Callable[[Path], tuple[bool, str]]:
     """Return a function that runs `gossipd --check` on a file, and returns whether it passed and its stderr."""
     monkeypatch.setattr("gossipd.daemon.settings.warnings.SERVICE_USER", "no-such-user")
-    monkeypatch.setattr("gossipd.check.command.SERVICE_USER", "no-such-user")  # these tests would become it
+    monkeypatch.setattr("gossipd.config_check.command.SERVICE_USER", "no-such-user")  # these tests would become it
 
     def check(file: Path) -> tuple[bool, str]:
         code = main(["--check", "--config", str(file)])

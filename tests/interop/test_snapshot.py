@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from tests.support.processes import Agent, Gossipd, Lab, Serf, wait_until, wait_until_all_alive
 from tests.support.serf import replay
 

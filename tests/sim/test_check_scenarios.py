@@ -14,7 +14,8 @@ import pytest
 import trio
 
 from gossipd.core.alerting import endings
-from gossipd.core.serf import verdict_gossip
+from gossipd.core.verdicts import gossip as verdict_gossip
+from gossipd.core.verdicts.table import VerdictTable
 from gossipd.model.health.episodes import MEMORY_S, QUIET_PAUSES
 from gossipd.model.members.stops import StopKind
 from tests.support.check_cluster import check_cluster
@@ -95,7 +96,7 @@ async def test_members_and_alerts_report_each_unit_exactly_while_it_is_failed(se
 @in_virtual_time
 async def test_a_sender_that_has_lost_a_verdict_ends_its_alert_only_if_it_is_not_repeated(tmp_path, monkeypatch):
     """Without push/pulls, as among Serf's agents, a member that restarts knows the failure only from its ledger."""
-    monkeypatch.setattr(verdict_gossip.VerdictGossip, "rows", lambda self, now: [])
+    monkeypatch.setattr(VerdictTable, "rows", lambda self, is_member, now: [])
     for module in verdict_gossip, endings:
         monkeypatch.setattr(module, "REPEAT_S", 100.0)
     async with check_cluster(tmp_path, size=2) as cluster:

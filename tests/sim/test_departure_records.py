@@ -5,7 +5,6 @@ from functools import partial
 import pytest
 
 from gossipd.core.jobs.table import JobState, Setup
-from gossipd.core.serf import snapshot_format
 from gossipd.core.serf.leave_confirmation import CONFIRMATION_MAX_S
 from gossipd.core.serf.members.departure_records import LISTED_MAX, SAMPLE_MAX
 from gossipd.core.serf.members.stale_departures import ABSENCE_S
@@ -17,6 +16,7 @@ from gossipd.core.serf.messages import (
     decode_push_pull,
     encode_push_pull,
 )
+from gossipd.core.serf.snapshot import file_format
 from gossipd.core.swim.causes import Cause
 from gossipd.core.swim.claim_verification import ClaimVerifier
 from gossipd.core.swim.memberlist import Memberlist
@@ -118,7 +118,7 @@ def test_a_machine_that_was_off_for_long_spreads_no_member_that_the_others_have_
 
 
 def test_neither_does_one_whose_peers_have_been_upgraded(monkeypatch):
-    monkeypatch.setattr(snapshot_format, "_HORIZON", b"# unknown: ")
+    monkeypatch.setattr(file_format, "_HORIZON", b"# unknown: ")
     world = play("new a b e; wait 5; stop b; wait 5; leave e; skip 25; wait 20; restart a; start b; wait 90")
     assert views(world, "e") == {"b": "failed"}
 

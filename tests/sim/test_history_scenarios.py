@@ -9,17 +9,18 @@ from textwrap import dedent
 import pytest
 
 from gossipd.core.node import Node
-from gossipd.core.serf import broadcast_queues, messages, snapshot_format, state_sync
-from gossipd.core.serf.event_history import EventHistory
-from gossipd.core.serf.handler_runs import HandlerRuns
+from gossipd.core.serf import broadcast_queues, messages, state_sync
+from gossipd.core.serf.events.handler_runs import HandlerRuns
+from gossipd.core.serf.events.history import EventHistory
+from gossipd.core.serf.events.user_events import UserEvents
 from gossipd.core.serf.members.departure_records import DepartureRecords
 from gossipd.core.serf.members.departures import Departures
 from gossipd.core.serf.members.missed_departures import MissedDepartures
 from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Roster
-from gossipd.core.serf.snapshot import Snapshot
-from gossipd.core.serf.snapshot_format import SnapshotParser
-from gossipd.core.serf.user_events import UserEvents
+from gossipd.core.serf.snapshot import file_format
+from gossipd.core.serf.snapshot.file_format import SnapshotParser
+from gossipd.core.serf.snapshot.recorder import Snapshot
 from gossipd.daemon.member_list_readiness import ViewReadiness
 from gossipd.daemon.services.catalog import CurrentCatalog
 from gossipd.model.services import catalog
@@ -198,7 +199,7 @@ FAULTS = {
     ),
     "a new member uses a dead server": (
         "new a c; wait 5; kill c; wait 70; new d; wait 5; restart d",
-        [(snapshot_format, "replace", lambda time, is_secondhand: time)],
+        [(file_format, "replace", lambda time, is_secondhand: time)],
         "3 removed",
     ),
     "a reboot counts from when a member learns of it": (
@@ -218,7 +219,7 @@ FAULTS = {
     ),
     "a restart loses an event that waits for its handler": (
         "new a b; wait 5; slow b; event a; event a; event a; wait 3; restart b; wait 3; kill a b; start a b",
-        [(snapshot_format, "_run_lines", lambda runs: [])],
+        [(file_format, "_run_lines", lambda runs: [])],
         "2 delivered",
     ),
     "a clock that was behind loses the missed events": (

@@ -11,7 +11,7 @@ from gossipd.core.effects import Effect, OpenExchange, Reply, SendDatagram
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.messages import PushPullState, encode_push_pull
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.serf.tags import encode_tags
 from gossipd.core.swim.config import VERSIONS, SwimConfig
 from gossipd.core.swim.table import ALIVE, address_of

@@ -14,7 +14,7 @@ import trio
 
 from gossipd.core.commands import ForgetMany, Leave, SendEvent
 from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.snapshot_format import SnapshotParser
+from gossipd.core.serf.snapshot.file_format import SnapshotParser
 from gossipd.daemon.handlers.alerts.alerter import AlertSources
 from gossipd.daemon.handlers.dispatch.dispatcher import run_handlers
 from gossipd.daemon.member_list_readiness import ViewReadiness

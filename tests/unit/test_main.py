@@ -16,9 +16,9 @@ from pwd import getpwnam
 
 import pytest
 
-from gossipd.check import command as checks
 from gossipd.config.daemon_settings import LogSection
 from gossipd.config.schema import Config
+from gossipd.config_check import command as checks
 from gossipd.daemon import app
 from gossipd.daemon.gossip.join import JOINS_MAX
 from gossipd.daemon.gossip.protocol_loops import SYNCS_MAX, TCP_PINGS_MAX

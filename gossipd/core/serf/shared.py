@@ -8,8 +8,8 @@ from gossipd.core.effects import Effect
 from gossipd.core.serf.broadcast_queues import Queues
 from gossipd.core.serf.config import SerfConfig
 from gossipd.core.serf.lamport import Clocks, LamportClock
-from gossipd.core.serf.restored_state import RestoredState
-from gossipd.core.serf.snapshot import Snapshot
+from gossipd.core.serf.snapshot.recorder import Snapshot
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.swim.memberlist import Memberlist
 from gossipd.core.swim.table import Member
 from gossipd.core.timers import Timers

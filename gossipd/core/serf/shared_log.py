@@ -40,6 +40,7 @@ class SharedLog:
 
     def __init__(self, local_name: str, queries: Queries, jobs: JobTable, has_peers: Callable[[], bool]) -> None:
         self.listeners: list[Callable[[LogEntry], None]] = []
+        self.receivers: dict[str, Callable[[bytes, float], None]] = {}  # For further kinds, which are no entries.
         self._local_name = local_name
         self._queries = queries
         self._jobs = jobs
@@ -81,6 +82,8 @@ class SharedLog:
         entry = LogEntry(query.source_node, to_text(kind), text[:TEXT_BYTES_MAX].decode(errors="ignore"))
         if entry.kind == JOB_STATE:
             self._jobs.merge_rows([text], now)
+        elif entry.member != self._local_name and entry.kind in self.receivers:
+            self.receivers[entry.kind](text, now)
         elif entry.member != self._local_name and entry.kind in (ALERT, JOB) and self._received[entry.kind].take(now):
             self._deliver(entry)
 

@@ -10,7 +10,7 @@ from time import gmtime, strftime
 from typing import NamedTuple
 
 from gossipd.config.services import Service
-from gossipd.core.checks.failures import Failure
+from gossipd.core.plug_ins.failures import Failure
 from gossipd.daemon.own_verdicts import OwnVerdicts
 from gossipd.model.health.checks import CERTIFICATE, CheckReport, CheckState
 

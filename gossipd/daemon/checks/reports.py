@@ -9,8 +9,8 @@ from typing import Any
 import trio
 
 from gossipd.base.text import printable
-from gossipd.core.checks.table import TEXT_BYTES_MAX
 from gossipd.core.serf.ledger_exchange import PACKED_BYTES_MAX, SharedLedger
+from gossipd.core.verdicts.table import TEXT_BYTES_MAX
 from gossipd.daemon.engine import Engine
 from gossipd.errors import CommandError
 from gossipd.model.health.checks import CheckReport, CheckState

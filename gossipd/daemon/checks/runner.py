@@ -9,8 +9,8 @@ import trio
 
 from gossipd.base.text import format_duration
 from gossipd.config.checks import Check
-from gossipd.core.checks.failures import NO_VERDICT, Failures
-from gossipd.core.checks.status_lines import STATES, Line, excerpt, line_of, status_lines
+from gossipd.core.plug_ins.failures import NO_VERDICT, Failures
+from gossipd.core.plug_ins.output import STATES, Line, excerpt, line_of, status_lines
 from gossipd.daemon.checks.command import DETAIL_LENGTH_MAX, CannotCheck, run_command
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.launch.launcher import Launcher

@@ -8,8 +8,8 @@ from collections.abc import Iterable
 import trio
 
 from gossipd.base.text import format_duration
-from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.shared_log import LogEntry
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.serf.tags import decode_services
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.log.fields import journal_fields

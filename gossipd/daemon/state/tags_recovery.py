@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from gossipd.config.schema import Config
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.serf.tags import decode_tags
 from gossipd.daemon.health.faults import Fault
 from gossipd.model.health.advice import advise, command

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 
 from gossipd.core.events import UserEvent
-from gossipd.core.serf.handler_runs import REJOIN_WAIT_S
+from gossipd.core.serf.events.handler_runs import REJOIN_WAIT_S
 from tests.sim.histories.model import Machine
 from tests.sim.histories.process import Process
 from tests.sim.world import World

@@ -33,8 +33,8 @@ from gossipd.config.schema import Config
 from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource
 from gossipd.core.effects import NameLost
-from gossipd.core.serf.restored_state import RestoredState
-from gossipd.core.serf.snapshot_format import serialize
+from gossipd.core.serf.snapshot.file_format import serialize
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.serf.tags import decode_tags
 from gossipd.daemon import app
 from gossipd.daemon.address.advertise import Advertised

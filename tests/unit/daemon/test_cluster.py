@@ -18,7 +18,7 @@ from gossipd.core.addresses import Address
 from gossipd.core.events import MEMBER_FAILED, MEMBER_JOIN, MEMBER_LEAVE, MemberEvent
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.gossip.protocol_loops import run_gossiper, run_prober
 from gossipd.daemon.gossip.transport import run_transport

@@ -6,8 +6,9 @@ from collections.abc import Callable
 
 from gossipd.core.effects import INFO, Effect, Notice
 from gossipd.core.events import MEMBER_REAP, MEMBER_UPDATE
-from gossipd.core.serf.coalesce import MemberCoalescer
 from gossipd.core.serf.coordinates import Coordinates
+from gossipd.core.serf.events.coalesce import MemberCoalescer
+from gossipd.core.serf.events.user_events import JoinEventBuffer
 from gossipd.core.serf.local_node import LocalNode, SaveTags
 from gossipd.core.serf.members.address_change import AddressChange, OldNames
 from gossipd.core.serf.members.lost_machines import LostMachines
@@ -15,11 +16,10 @@ from gossipd.core.serf.members.missed_departures import MissedDepartures
 from gossipd.core.serf.members.rejoin import Rejoiner
 from gossipd.core.serf.members.roster import Change, OnChange, Roster
 from gossipd.core.serf.messages import LeaveIntent
-from gossipd.core.serf.restored_state import DepartureTime
 from gossipd.core.serf.shared import Component, SharedState
+from gossipd.core.serf.snapshot.restored_state import DepartureTime
 from gossipd.core.serf.tags import KeptTags
 from gossipd.core.serf.update_rate import UpdateRate
-from gossipd.core.serf.user_events import JoinEventBuffer
 from gossipd.core.swim.table import Status
 
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from gossipd.core.serf.silences.codec import RECORDS_MAX, decode_silence, encode_silence
-from gossipd.core.serf.snapshot import Snapshot
+from gossipd.core.serf.snapshot.recorder import Snapshot
 from gossipd.errors import WireError
 from gossipd.model.health.silences import Silence
 

@@ -16,9 +16,9 @@ from math import inf
 
 from gossipd.core.alerting.incidents import Incident
 from gossipd.core.alerting.topics import CONTACT
-from gossipd.core.checks.failures import Failure
-from gossipd.core.checks.table import subject_of
+from gossipd.core.plug_ins.failures import Failure
 from gossipd.core.serf.tags import has_once_tag
+from gossipd.core.verdicts.table import subject_of
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import Fault
 from gossipd.model.health.alert_paths import AlertPath

@@ -15,8 +15,8 @@ from gossipd.core.alerting.messages import Message, State
 from gossipd.core.alerting.reports import AlertReport
 from gossipd.core.alerting.sightings import GATHER_S
 from gossipd.core.alerting.topics import BOOTED, CONTACT, DIED, IMPAIRED, INSTANCE, LOST, OUTAGE, TOPICS_MAX
-from gossipd.core.checks.table import subject_of
 from gossipd.core.events import TroubleEvent
+from gossipd.core.verdicts.table import subject_of
 from gossipd.model.health.episodes import QUIET_S
 from gossipd.model.health.troubles import NAMES_SHOWN, TroubleCause, first_few, traits_of
 from gossipd.model.ranges import name_order

@@ -9,7 +9,7 @@ import pytest
 from gossipd.core.serf import tags
 from gossipd.core.serf.members.departures import Departure, Departures, Stage
 from gossipd.core.serf.messages import LeaveIntent, encode_leave
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.serf.tags import SHARED_TEXTS_MAX, KeptTags, decode_services, decode_tags, encode_map
 from gossipd.core.swim.table import address_of
 from gossipd.core.wire.codec import take_name

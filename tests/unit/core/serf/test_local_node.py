@@ -17,7 +17,7 @@ from gossipd.core.serf.messages import (
     encode_leave,
     encode_user_event,
 )
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import LEFT
 from gossipd.errors import CommandError, ConfigError

@@ -28,9 +28,9 @@ from gossipd.core.serf.messages import (
     encode_query,
     encode_user_event,
 )
-from gossipd.core.serf.restored_state import RestoredState
 from gossipd.core.serf.serf import Serf
 from gossipd.core.serf.shared import SharedState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.serf.update_rate import UPDATES_BURST
 from gossipd.core.wire.reasons import BAD_TYPE, PLAINTEXT_REFUSED
 from gossipd.core.wire.secure import Keyring

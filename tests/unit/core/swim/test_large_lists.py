@@ -7,8 +7,8 @@ import pytest
 from gossipd.core.addresses import format_address
 from gossipd.core.commands import Join, Leave, SetTags
 from gossipd.core.effects import Emit, Notice, OpenExchange
-from gossipd.core.serf.coalesce import HELD_MEMBERS_MAX
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.events.coalesce import HELD_MEMBERS_MAX
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.swim import push_pull
 from gossipd.core.swim.broadcasts import BroadcastQueue
 from gossipd.core.swim.push_pull import (

@@ -11,9 +11,10 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from gossipd.core.checks import table
 from gossipd.core.commands import AddSilence
-from gossipd.core.serf import verdict_gossip
+from gossipd.core.verdicts import gossip as verdict_gossip
+from gossipd.core.verdicts import table
+from gossipd.core.verdicts.table import VerdictTable
 from gossipd.daemon.handlers.alerts.path import PathState
 from gossipd.errors import CommandError
 from gossipd.model.health.checks import silence_alias
@@ -52,7 +53,7 @@ async def test_a_filling_disk_is_news_when_it_warns_and_turns_critical_but_not_f
 async def test_a_failure_lasts_without_push_pulls_and_its_end_is_dropped_in_time(tmp_path, monkeypatch):
     monkeypatch.setattr(table, "KEPT_S", 100.0)
     monkeypatch.setattr(verdict_gossip, "REPEAT_S", 25.0)
-    monkeypatch.setattr(verdict_gossip.VerdictGossip, "rows", lambda self, now: [])
+    monkeypatch.setattr(VerdictTable, "rows", lambda self, is_member, now: [])
     async with check_cluster(tmp_path, size=2) as cluster:
         cluster.print(2, "disks", "CRITICAL - /var 97% full")
         await trio.sleep(400)

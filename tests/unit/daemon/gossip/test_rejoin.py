@@ -13,7 +13,7 @@ from gossipd.config.daemon_settings import DiscoverySection
 from gossipd.config.schema import Config
 from gossipd.core.addresses import Address
 from gossipd.core.mdns.links import Link
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.daemon.discovery.mdns import MdnsDriver
 from tests.support.memory import MemoryNetwork
 from tests.support.serf import broken

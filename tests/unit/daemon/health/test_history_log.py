@@ -10,7 +10,7 @@ import trio
 
 from gossipd.core.commands import AddSilence, EndSilence, SetTags
 from gossipd.core.events import MemberEvent
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.serf.tags import encode_map
 from gossipd.daemon.health import history_log
 from gossipd.daemon.log.member_events import NewsFilter, log_member_event

@@ -19,7 +19,7 @@ from gossipd.config.services import Service
 from gossipd.core.commands import SetTags
 from gossipd.core.node import Node, NodeConfig
 from gossipd.core.serf.config import SerfConfig
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.serf.tags import encode_tags
 from gossipd.daemon.checks.certificates import Certificates
 from gossipd.daemon.engine import Engine

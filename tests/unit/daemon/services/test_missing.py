@@ -13,7 +13,7 @@ from gossipd.config.daemon_settings import SourcesSection
 from gossipd.config.schema import Config
 from gossipd.config.services import Service
 from gossipd.core.commands import SetTags
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.serf.tags import encode_tags
 from gossipd.daemon.services import sources
 from gossipd.daemon.services.missing import MISSING_MAX, MissingServices

@@ -11,17 +11,17 @@ from types import SimpleNamespace
 
 import pytest
 
-from gossipd.check import command
 from gossipd.config.flags import Arguments
 from gossipd.config.handlers import Handler
 from gossipd.config.schema import Config
 from gossipd.config.services import Service
 from gossipd.config.source import ConfigSource
+from gossipd.config_check import command
 from gossipd.daemon.settings import warnings as check
 from gossipd.daemon.settings.warnings import once_warnings
 from gossipd.daemon.system import sandbox
 from gossipd.errors import ConfigError
-from tests.unit.check.support import validate_templates
+from tests.unit.config_check.support import validate_templates
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 WINDOWS = "cannot be executed: save it with Unix line endings and without a byte order mark"

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.daemon.state import side_files
 from gossipd.daemon.state.side_files import PATTERNS, discard_side_files
 from tests.support.paths import ROOT

@@ -21,7 +21,7 @@ from gossipd.core.serf.members.address_change import (
     SYNC_ROUNDS,
 )
 from gossipd.core.serf.messages import LeaveIntent, QueryMessage, decode
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.swim.config import VERSIONS
 from gossipd.core.swim.table import ALIVE, SUSPECT
 from gossipd.core.wire.messages import Alive, PushPull, PushPullEntry

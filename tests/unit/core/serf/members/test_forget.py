@@ -31,7 +31,7 @@ from gossipd.core.serf.messages import (
     encode_query,
     encode_response,
 )
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.swim.table import ALIVE, DEAD, SUSPECT, Member
 from gossipd.core.wire.codec import NAME_MAX
 from gossipd.errors import CommandError

@@ -21,7 +21,7 @@ from gossipd.core.serf.messages import (
     encode_leave,
     encode_push_pull,
 )
-from gossipd.core.serf.restored_state import RestoredState
+from gossipd.core.serf.snapshot.restored_state import RestoredState
 from tests.support.serf import SerfBench, SlowDisk, replay
 
 A, B, C = ("10.0.0.1", 7946), ("10.0.0.2", 7946), ("10.0.0.3", 7946)

@@ -7,7 +7,7 @@ import os
 import pytest
 import trio
 
-from gossipd.check.templates import HandlerTemplates
+from gossipd.config_check.templates import HandlerTemplates
 from gossipd.daemon.handlers.dispatch import file_watcher
 from gossipd.daemon.handlers.dispatch.file_watcher import GRACE_S
 from gossipd.daemon.state.files import SMALL_FILE_BYTES_MAX

@@ -19,7 +19,7 @@ from gossipd.render.blame import with_small_tags
 from gossipd.render.jinja_environment import QUOTED_CHARACTERS_MAX, LimitExceeded, TemplateBug
 from gossipd.render.limits import MIB, RANGE_ITEMS_MAX
 from gossipd.render.managed_file import CheckFailed
-from tests.unit.check.support import validate_templates
+from tests.unit.config_check.support import validate_templates
 from tests.unit.render.test_template import template
 
 pytestmark = [pytest.mark.slow, pytest.mark.library]

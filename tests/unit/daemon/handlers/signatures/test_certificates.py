@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.check.signers import SignersCheck
 from gossipd.config.handlers import Handler
+from gossipd.config_check.signers import SignersCheck
 from gossipd.daemon.handlers.signatures.revocations import LIST_BYTES_MAX
 from gossipd.model.signatures.ssh_keys import parse_certificate
 from gossipd.model.signatures.ssh_signatures import parse_ssh_signature

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from gossipd.check import command as check
-from gossipd.check.signers import IGNORED_LINES_SHOWN_MAX, SignersCheck
 from gossipd.config import flags
 from gossipd.config.handlers import Handler, parse_handler_spec
 from gossipd.config.loader import load
+from gossipd.config_check import command as check
+from gossipd.config_check.signers import IGNORED_LINES_SHOWN_MAX, SignersCheck
 from gossipd.daemon.handlers.signatures.signers_file import COMMENT_CHARACTERS_MAX, read_signers
 from gossipd.daemon.settings.warnings import unsigned_warnings
 from gossipd.errors import ConfigError
