@@ -25,6 +25,7 @@ from gossipd.model.commands.shell import interpreter_of
 _WATCHER = r"""
 _job_text=$("$BASH" -nc "$_JOB_SCRIPT" 2>/dev/null && eval "f() { :"$'\n'"$_JOB_SCRIPT"$'\n}' && declare -f f)
 _job_pid=$$ _job_seen= _job_line= _job_command= _job_is_quiet=
+_job_run=$_JOB_SCRIPT${_job_text:+$'\n\nexit'}  # After `eval`, the statuses of the last pipeline would be gone.
 unset _JOB_SCRIPT _JOB_WATCHER
 _job_judge() {
     if [[ ! $1 =~ ^(0|141)$ && ! $_job_is_quiet && ! -f ${BASH_SOURCE[$2]-} ]] && kill -0 $$ && kill -s URG $PPID; then
@@ -60,7 +61,7 @@ set +B
 echo() { local IFS=' '; if [[ ${1-} == -n ]]; then printf %b "${*:2}"; else printf '%b\n' "$*"; fi; }
 """
 _WATCHED = """_job_failed=0; trap _job_failed=1 URG
-bash --posix -c 'eval "$_JOB_WATCHER"; '"$_JOB_SCRIPT" sh; exit $(($? ? $? : _job_failed))
+bash --posix -c 'eval "$_JOB_WATCHER"; eval "$_job_run"' sh; exit $(($? ? $? : _job_failed))
 """
 # The directory is private, because interpreters such as Python import the files next to a script.
 _OWN_INTERPRETER = """_job_dir=$(mktemp -d) || exit; trap 'rm -r "$_job_dir"' EXIT; trap 'exit 143' TERM

@@ -37,9 +37,11 @@ FAILING = [
     "echo a >/nonexistent/f; true",
     "exit 3",
     "echo (",
+    "true &&",
 ]
 SUCCEEDING = [
     "# nothing",
+    "echo a &",
     "yes | head -1 && echo on",
     "seq 100000 | grep -q 1 || echo wrong",
     "false || true; ! false; [ -e f ] && echo wrong; true",
