@@ -14,7 +14,7 @@ import trio
 from gossipd.core.effects import Effect
 from gossipd.core.node import Node
 from gossipd.core.plug_ins.failures import Failure
-from gossipd.core.verdicts.table import NUMBER_MAX, TEXT_BYTES_MAX, Verdict, subject_of
+from gossipd.core.verdicts.table import MEMBER_FAILURES_MAX, NUMBER_MAX, TEXT_BYTES_MAX, Verdict, subject_of
 from gossipd.core.verdicts.troubles import VerdictTroubles
 from gossipd.core.wire.reasons import BAD_FIELD
 from gossipd.errors import WireError
@@ -48,7 +48,17 @@ class OwnVerdicts:
     def replace(self, subject: str, failures: Sequence[Failure], private_advice: Advice = ()) -> None:
         """Take these as all failures of a subject. Its other ones have recovered."""
         self._advice[subject] = private_advice
-        self._publish(subject, failures, CheckState.OK)
+        self._publish(subject, self._within_share(subject, failures), CheckState.OK)
+
+    def _within_share(self, subject: str, failures: Sequence[Failure]) -> list[Failure]:
+        """Leave out the new failures that this member has no room for. Those that are published stay."""
+        room = MEMBER_FAILURES_MAX - sum(len(some) for name, some in self._failures.items() if name != subject)
+        published = {one.key for one in self.of(subject)}
+        kept = [one for one in failures if one.key in published]
+        for failure in failures:
+            if failure not in kept and (len(kept) < room or all(one.state is not failure.state for one in kept)):
+                kept.append(failure)
+        return kept
 
     def remove(self, subject: str) -> None:
         self._publish(subject, (), CheckState.REMOVED)

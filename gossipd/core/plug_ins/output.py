@@ -1,63 +1,121 @@
-"""Reads the output of a Nagios plug-in. Only a line that is written for monitoring may leave its machine."""
+"""Turns the standard output of a Nagios plug-in into messages, one for each thing that is wrong.
+
+The form of the output only decides how it is divided. A *status line*, which begins with a state, starts a message, and
+other lines are its details. So are status lines that are indented further, as in Monitoring Plugins 3.
+"""
 
 from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from itertools import pairwise
 from typing import NamedTuple
 
 from gossipd.base.text import printable, to_bytes
+from gossipd.core.plug_ins.check_disk import with_full_disks
 from gossipd.core.verdicts.table import TEXT_BYTES_MAX
-from gossipd.model.health.checks import CheckState, word_positions, words_of
+from gossipd.model.health.checks import FAILING, CheckState, word_positions, words_of
 
-LINES_MAX = 20  # Further status lines are joined to the last of these.
-STATES = {0: CheckState.OK, 1: CheckState.WARNING, 2: CheckState.CRITICAL}
-"""The states by exit status. Any other one is unknown."""
+LINES_MAX = 2000  # Further lines are not read.
+MESSAGES_MAX = 20  # Further messages are joined to the last of these.
+MESSAGE_LENGTH_MAX = 8192
+STATES = {0: CheckState.OK, 1: CheckState.WARNING, 2: CheckState.CRITICAL, 3: CheckState.UNKNOWN}
+"""The states by exit status. Any other one is unknown too."""
 
-_STATUS_LINE = re.compile(r"(?:[A-Z][A-Z0-9_-]*:? ){0,2}(OK|WARNING|CRITICAL)(?=:?(?:\s|$))[\s:]*(?:-\s+)?(.*)")
-# The Monitoring Plugins print this in place of a status line, or before one that lacks the cause.
-_CONNECT_ERROR = re.compile(r"connect to address \S+ and port \d+: [\w ]+")
-_URL = re.compile(r"(?<=://)(?:\S*@)?([^\s/?#&'\"]*)[^\s'\"]*")  # Any part but its host may be a secret.
+_STATUS_LINE = re.compile(
+    r"(?P<indent>[\s\\_]{0,80})(?P<name>(?:[A-Z][A-Z0-9_-]*:? ){0,2}?|\S{1,80} +(?=[A-Z]+(?::| - )))"
+    r"\[?(?P<state>OK|WARNING|CRITICAL|UNKNOWN)\]?(?=:|\s|$)[\s:]*(?:-(?:\s+|$))?(?P<text>.*)"
+)
+_VALUE = r"(?:'[^']+'|[^\s=|']+)=[-\d.U]"
+_PERFORMANCE_DATA = re.compile(rf"\|\s*(?:{_VALUE}.*|$)")
+_TALLY = re.compile(r"ok=\d+, warning=\d+, critical=\d+, unknown=\d+")
+_PLUG_IN_NAME = re.compile(r"^[A-Z][A-Z0-9_ -]*: ")
+# A password may have any character, but a path may have an @ too. A port or a slash shows that the host has begun.
+_CREDENTIALS = re.compile(r"(?<=://)(?:[^\s/:\[]*:(?!\d+/)(?:(?!://|\?\w+=)\S)*|[^\s/?]*)@")
+_QUERY = re.compile(r"(://[^\s?]*)(\?[^\s#\"]*[^\s#\"'),.;:>])?")
 _CUT = "..."
 
 
-class Line(NamedTuple):
+class Message(NamedTuple):
     state: CheckState
     text: str
     words: frozenset[str]
 
 
-def line_of(state: CheckState, text: str) -> Line:
-    text = printable(" ".join(text.split()))
-    return Line(state, text, words_of(text))
+class _Line(NamedTuple):
+    text: str
+    state: CheckState | None = None  # Only a status line has one.
+    indent: int = 0
+
+
+def message_of(state: CheckState, text: str) -> Message:
+    text = printable(" ".join(text.split())[:MESSAGE_LENGTH_MAX])
+    return Message(state, text, words_of(_PLUG_IN_NAME.sub("", text)))
 
 
 def excerpt(text: str, focus: Collection[str] = ()) -> str:
-    """Return as much of a text as a verdict may have. It includes the first of the words in `focus`."""
-    if len(to_bytes(text)) <= TEXT_BYTES_MAX:
+    """Return as much of a text as a verdict may have: its end, and its start or the first of the words in `focus`."""
+    if len(encoded := to_bytes(text)) <= TEXT_BYTES_MAX:
         return text
     start = next((at for word, at in word_positions(text).items() if word in focus), 0)
     if len(to_bytes(text[:start])) > TEXT_BYTES_MAX // 2:
         return excerpt(_CUT + text[start:])
-    return to_bytes(text)[: TEXT_BYTES_MAX - len(_CUT)].decode(errors="ignore") + _CUT
+    end = _CUT.encode() + encoded[-TEXT_BYTES_MAX // 4 :]
+    return (encoded[: TEXT_BYTES_MAX - len(end)] + end).decode(errors="ignore")
 
 
-def status_lines(output: str, state: CheckState) -> list[Line]:
-    """Return the status lines of a run whose exit status means `state`. The worst of them has that state."""
-    matches = filter(None, (_STATUS_LINE.match(line.partition("|")[0]) for line in output.splitlines()))
-    found = [(CheckState(one[1].lower()), _URL.sub(r"\1", one[2]).rstrip("; ")) for one in matches]
-    found = [(own, text) for own, text in found if (own is CheckState.OK) == (state is CheckState.OK)] or found
-    if error := _CONNECT_ERROR.match(output):
-        found[:1] = [(state, error[0])]
-    if state is not CheckState.CRITICAL or all(own is not state for own, _ in found):
-        found = [(state, text) for _, text in found]
-    if len(rest := found[LINES_MAX - 1 :]) > 1:
-        worst = state if any(own is state for own, _ in rest) else CheckState.WARNING
-        found[LINES_MAX - 1 :] = [(worst, "; ".join(text for _, text in rest))]
-    lines = []
+def messages_of(output: str, state: CheckState) -> list[Message]:
+    """Return the messages of a run whose exit status means `state`. The worst of them has that state."""
+    groups = _divide(_relevant([*_read_lines(with_full_disks(output, state), state)], state))
+    if len(groups) > MESSAGES_MAX:
+        groups[MESSAGES_MAX - 1 :] = [[line for group in groups[MESSAGES_MAX - 1 :] for line in group]]
+    critical = [any(line.state is CheckState.CRITICAL for line in group) for group in groups]
+    messages = []
     counts: Counter[frozenset[str]] = Counter()
-    for line in (line_of(*pair) for pair in found):
-        counts[line.words] += 1  # A further line is a further failure, even if only a number tells them apart.
-        lines.append(line._replace(words=line.words.union(f"#{n}" for n in range(1, counts[line.words]))))
+    for group, is_critical in zip(groups, critical, strict=True):
+        is_milder = state is CheckState.CRITICAL and any(critical) and not is_critical
+        text = "".join(f"{line.text} " if line.text.endswith((":", ".")) else f"{line.text}; " for line in group)
+        message = message_of(CheckState.WARNING if is_milder else state, text.strip("; "))
+        counts[message.words] += 1  # A further message is a further failure, even if only a number tells them apart.
+        messages.append(message._replace(words=message.words.union(f"#{n}" for n in range(1, counts[message.words]))))
+    return messages
+
+
+def _read_lines(output: str, state: CheckState) -> Iterator[_Line]:
+    """Yield the lines without performance data, the secrets of URLs, and their states, except for a false OK."""
+    has_values = False
+    for whole in output.splitlines()[:LINES_MAX]:
+        line = _PERFORMANCE_DATA.split(whole, maxsplit=1)[0]
+        has_values |= line != whole
+        if not line.strip() or (has_values and re.match(_VALUE, line)):  # Performance data may go on in further lines.
+            continue
+        line = _QUERY.sub(lambda url: f"{url[1]}?{_CUT}" if url[2] else url[1], _CREDENTIALS.sub("", line))
+        if status := _STATUS_LINE.match(line := line.rstrip(";, \t")):
+            own = CheckState(status["state"].lower())
+            text = ": ".join(filter(None, (status["name"].rstrip(": "), status["text"])))
+            yield _Line(line if own is CheckState.OK and state in FAILING else text, own, len(status["indent"]))
+        else:
+            yield _Line(line)
+
+
+def _relevant(lines: list[_Line], state: CheckState) -> list[_Line]:
+    """Leave out what a failing run says is well, and a first line that only counts or repeats those below it.
+
+    A run that passes has nothing to explain, so only its status lines leave the machine.
+    """
+    if state is CheckState.OK:
+        return [line for line in lines if line.state and not line.indent]
+    if any(line.state in FAILING for line in lines):
+        lines = [line for line in lines if line.state is not CheckState.OK]
+    details = [line.text for line in lines[1:] if line.indent > lines[0].indent]
+    if details and (_TALLY.fullmatch(lines[0].text) or any(lines[0].text in detail for detail in details)):
+        return lines[1:]
     return lines
+
+
+def _divide(lines: list[_Line]) -> list[list[_Line]]:
+    """Return the lines of each message. Those before the first status line belong to it."""
+    starts = [at for at, line in enumerate(lines) if line.state]
+    cuts = [at for at in starts[1:] if lines[at].indent <= lines[starts[0]].indent]
+    return [lines[start:end] for start, end in pairwise([0, *cuts, len(lines)]) if start < end]

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import json
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from itertools import count
 from math import ceil
 from typing import NamedTuple
 
@@ -19,14 +21,15 @@ from gossipd.core.wire.codec import NAME_MAX
 from gossipd.model.health.checks import FAILING, CheckState, words_of
 from gossipd.model.json_values import JSON_ERRORS, read_number, read_text
 
-VERDICTS_MAX = 2000  # A further verdict of another member displaces an end, or else is ignored.
-TEXT_BYTES_MAX = 200
+VERDICTS_MAX = 2000  # Of those of other members. `_by_priority` decides which ones stay.
+MEMBER_FAILURES_MAX = 100  # Beyond this, a member publishes only one failure for each subject and state.
+TEXT_BYTES_MAX = 400
 ROWS_BYTES_MAX = 1 << 20  # A push/pull has no more than this.
 KEPT_S = 3600.0
 NUMBER_MAX = 2**53
 CRITICAL_SUFFIX = "/critical"
 
-_ID = re.compile(r"[a-z0-9:-]{1,64}/[a-z0-9]{1,16}")
+_ID = re.compile(r"[a-z0-9_:-]{1,64}/[a-z0-9]{1,16}")
 
 
 class Verdict(NamedTuple):
@@ -76,6 +79,10 @@ class VerdictTable:
     def __bool__(self) -> bool:
         return bool(self._own or self._others)
 
+    @property
+    def is_full(self) -> bool:
+        return len(self._others) >= VERDICTS_MAX
+
     def get(self, member: str, topic: str) -> Verdict | None:
         id = topic.removesuffix(CRITICAL_SUFFIX)
         return self._own.get(id) if member == self._local_name else self._others.get((member, id))
@@ -113,10 +120,10 @@ class VerdictTable:
         return to_bytes(json.dumps(row, ensure_ascii=False, separators=(",", ":")))
 
     def rows(self, is_member: Callable[[str], bool], now: float) -> list[bytes]:
-        """Encode as many verdicts as a push/pull may have, beginning with this node's."""
+        """Encode as many verdicts as a push/pull may have."""
         rows: list[bytes] = []
         room = ROWS_BYTES_MAX
-        for row in (self.row(one, now) for one in self if is_member(one.member)):
+        for row in (self.row(one, now) for one in _by_priority(self) if is_member(one.member)):
             room -= len(row)
             if room < 0 or len(rows) == VERDICTS_MAX:
                 break
@@ -125,7 +132,6 @@ class VerdictTable:
 
     def merge_rows(self, rows: Iterable[bytes], now: float) -> None:
         """Merge the valid rows."""
-        ends = None
         for verdict in _decoded(rows, now):
             key = verdict.member, verdict.id
             if verdict.member == self._local_name:
@@ -135,13 +141,11 @@ class VerdictTable:
                     self._others[key] = verdict
                 elif verdict.version == known.version and verdict.confirmed_at > known.confirmed_at:
                     self._others[key] = known._replace(confirmed_at=verdict.confirmed_at)
-            elif len(self._others) < VERDICTS_MAX:
+            else:
                 self._others[key] = verdict
-            elif verdict.is_failing:
-                ends = ends or (key for key, one in [*self._others.items()] if not one.is_failing)
-                if end := next(ends, None):
-                    del self._others[end]
-                    self._others[key] = verdict
+        if len(self._others) > VERDICTS_MAX:
+            for surplus in _by_priority(self._others.values())[VERDICTS_MAX:]:
+                del self._others[surplus.member, surplus.id]
         self._notify(now)
 
     def _notify(self, now: float) -> None:
@@ -158,6 +162,20 @@ class VerdictTable:
         if claim.version > own.version or (claim.version == own.version and claim.state is not own.state):
             self._own[own.id] = own._replace(version=claim.version + 1, confirmed_at=now)
             self.unsent[own.id] = None
+
+
+def _by_priority(verdicts: Iterable[Verdict]) -> list[Verdict]:
+    """Sort verdicts so that members take turns, and so do the subjects of each one. Rare subjects win a tie.
+
+    An end gives way to failures, unless their member has more than its share.
+    """
+    turns: defaultdict[object, Iterator[int]] = defaultdict(count)
+    ordered = sorted(verdicts, key=lambda one: next(turns[one.subject]))
+    ordered.sort(key=lambda one: next(turns[one.member, one.subject]))
+    ordered.sort(
+        key=lambda one: next(turns[one.member, one.is_failing]) + (0 if one.is_failing else MEMBER_FAILURES_MAX)
+    )
+    return ordered
 
 
 def _decoded(rows: Iterable[bytes], now: float) -> Iterator[Verdict]:

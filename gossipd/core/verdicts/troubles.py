@@ -21,7 +21,7 @@ class VerdictTroubles:
         self._worded: dict[tuple[Verdict, ...], Trouble] = {}
 
     def current(self) -> list[Trouble]:
-        """Return a trouble for each status line. Other members with the same line share one."""
+        """Return a trouble for each message. Other members with the same one share one."""
         earlier, own_name = self._worded, self._node.name
         self._worded = {alike: earlier.get(alike) or _trouble(alike, own_name) for alike in _failures(self._node)}
         return [*self._worded.values()]
@@ -44,7 +44,7 @@ def _trouble(verdicts: Sequence[Verdict], own_name: str) -> Trouble:
     first = verdicts[0]
     subject = first.subject
     names = tuple(sorted({one.member for one in verdicts}))
-    # A status line with several failures dates from the last of them.
+    # A message with several failures dates from the last of them.
     starts = {one.member: one.since for one in sorted(verdicts, key=lambda one: one.since)}
     cause = TroubleCause.ALERT if subject.startswith(ALERTS) else TroubleCause.CHECK
     is_own = first.member == own_name
@@ -72,7 +72,8 @@ def _advice(subject: str, is_own: bool) -> Advice:
         return advise(f"for the error, and again after the repair, {where}run:", command("gossipctl alert test"))
     if subject.startswith(CERTIFICATE):
         return advise("renew it; if its file is new already, reload the server")
-    return advise(f"for its output, {where}run:", command("gossipctl checks"))
+    again = "to run the check again now:", command("gossipctl reload")
+    return advise(f"for its output, {where}run:", command("gossipctl checks"), *again)
 
 
 def recoveries(node: Node) -> dict[tuple[str, str], str]:

@@ -13,7 +13,7 @@ from gossipd.ctl.member_names import require_member
 from gossipd.ctl.text.columns import KEEP, TEXT
 from gossipd.ctl.text.output import Exit, show, warn
 from gossipd.ctl.text.tables import table
-from gossipd.model.health.checks import CheckState, describe_check
+from gossipd.model.health.checks import CERTIFICATE, CheckState, describe_check
 
 COLUMNS = {"CHECK": KEEP, "STATE": KEEP, "LAST RUN": KEEP, "RESULT": TEXT}
 
@@ -38,7 +38,7 @@ def _has_failed(check: CheckResult) -> bool:
 
 
 def _text(arguments: Arguments, checks: list[CheckResult]) -> str:
-    """Format a table with a row for each status line, followed by the output of each check that has failed."""
+    """Format a table with a row for each message, followed by the output of each check that has failed."""
     now = time()
     rows = [
         [printable(cell) or "-" for cell in (check.name, check.state, _last_run(check, now), result)]
@@ -61,7 +61,10 @@ def _results(check: CheckResult, now: float) -> list[str]:
     """Return the texts for the last column. There is at least one, which may be empty."""
     expiry = f"expires in {format_duration(check.expires - now)}" if check.expires > now else ""
     lines = check.text.splitlines() or [expiry]
-    if _has_failed(check) and not check.is_trouble:
+    if check.last_failure and not _has_failed(check):
+        age = format_duration(now - check.last_failure)
+        return [*filter(None, lines), *(f"(failed {age} ago) {line}" for line in check.last_failure_text.split("\n"))]
+    if _has_failed(check) and not check.is_trouble and not check.name.startswith(CERTIFICATE):
         return [f"(not confirmed yet) {line}".rstrip() for line in lines]
     return lines
 
@@ -76,4 +79,6 @@ def _check_json(check: CheckResult) -> dict[str, object]:
         "lines": check.text.splitlines(),
         "expires": rfc3339(check.expires) if check.expires else None,
         "output": check.output or None,
+        "last_failure": rfc3339(check.last_failure) if check.last_failure else None,
+        "last_failure_lines": check.last_failure_text.splitlines(),
     }

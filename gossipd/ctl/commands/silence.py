@@ -24,7 +24,7 @@ from gossipd.ctl.text.tables import table
 from gossipd.ctl.times import EXAMPLES, read_time
 from gossipd.model.health.checks import CERTIFICATE
 from gossipd.model.health.silences import LENGTH_MAX_S, LENGTH_MIN_S, REASON_BYTES_MAX, paused_job
-from gossipd.model.services.tags import is_job_name, is_service_name
+from gossipd.model.services.tags import is_job_name
 
 ADD_OPTIONS = ("node", "service", "check", "all", "for", "until", "reason", "force")
 EXAMPLE = "gossipctl silence add --node NAME --for 2h --reason 'new disk'"
@@ -164,7 +164,7 @@ def _check_name(arguments: Arguments) -> str:
         raise UsageError("--check and --service cannot be combined; add a silence for each")
     if service.startswith(CERTIFICATE):
         raise UsageError(f"{service!r} is the name of a check, so it needs --check instead of --service")
-    if "check" in arguments.values and not is_service_name(check.removeprefix(CERTIFICATE)):
+    if "check" in arguments.values and not is_job_name(check.removeprefix(CERTIFICATE)):
         error = f"option --check: {check!a} is not the name of a check. For a list, run:"
         raise UsageError(error, "gossipctl checks")
     return check

@@ -17,7 +17,7 @@ from gossipd.model.health.checks import CheckReport, CheckState
 from gossipd.model.json_values import JSON_ERRORS, read_number, read_text
 
 EXCHANGE_KEY = "checks:"  # No handler's key has a colon.
-SECONDS_MAX = 2**35
+SECONDS_MAX = 2**38  # A certificate may end in the year 9999.
 
 
 class CheckReports:
@@ -47,7 +47,7 @@ class CheckReports:
         if not reply.handler:
             raise CommandError(f"{name} runs Serf, or a version of gossipd without checks")
         try:
-            return [_read_report(*row) for row in json.loads(reply.ledger)]
+            return [_read_report(row) for row in json.loads(reply.ledger)]
         except JSON_ERRORS:
             raise CommandError(f"{name} has sent an invalid list of checks") from None
 
@@ -67,13 +67,15 @@ class CheckReports:
 
 def _row(report: CheckReport, length_max: int) -> list[object]:
     """Return all but the private output."""
-    text = report.text if len(report.text) <= length_max else report.text[:length_max] + "..."
-    return [report.name, report.state, text, int(report.last_run), report.is_trouble, int(report.expires)]
+    texts = report.text, report.last_failure_text
+    text, failure = (one if len(one) <= length_max else one[:length_max] + "..." for one in texts)
+    last_run, expires, last_failure = int(report.last_run), int(report.expires), int(report.last_failure)
+    return [report.name, report.state, text, last_run, report.is_trouble, expires, last_failure, failure]
 
 
-def _read_report(
-    name: Any, state: Any, text: Any, last_run: Any, is_trouble: Any, expires: Any, *_: Any
-) -> CheckReport:
+def _read_report(row: Any) -> CheckReport:
+    name, state, text, last_run, is_trouble, expires, *more = row
+    last_failure, failure = more[:2] or (0, "")  # The member may run version 0.5.
     return CheckReport(
         printable(read_text(name, TEXT_BYTES_MAX)),
         CheckState(state),
@@ -81,4 +83,6 @@ def _read_report(
         read_number(last_run, SECONDS_MAX),
         bool(is_trouble),
         read_number(expires, SECONDS_MAX),
+        last_failure=read_number(last_failure, SECONDS_MAX),
+        last_failure_text=read_text(failure, PACKED_BYTES_MAX),
     )

@@ -10,12 +10,13 @@ import trio
 from gossipd.base.text import format_duration
 from gossipd.config.checks import Check
 from gossipd.core.plug_ins.failures import NO_VERDICT, Failures
-from gossipd.core.plug_ins.output import STATES, Line, excerpt, line_of, status_lines
+from gossipd.core.plug_ins.output import MESSAGE_LENGTH_MAX, STATES, Message, excerpt, message_of, messages_of
 from gossipd.daemon.checks.command import DETAIL_LENGTH_MAX, CannotCheck, run_command
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.launch.launcher import Launcher
 from gossipd.daemon.handlers.launch.plug_in import ERRORS_MARK, NAME_VARIABLE
-from gossipd.daemon.handlers.launch.process import ProcessResult
+from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult
+from gossipd.daemon.log.throttle import Throttle
 from gossipd.daemon.system.machine_shutdown import pending_shutdown
 from gossipd.daemon.tasks import Tasks
 from gossipd.model.health.checks import ALERTS, CERTIFICATE, CheckReport, CheckState
@@ -63,12 +64,13 @@ class CheckRunner:
 
     async def _repeat(self, check: Check, scope: trio.CancelScope) -> None:
         failures = Failures(self._verdicts.of(check.name))
+        throttle = Throttle()
         retries = 0
         with scope:
             while not self._engine.life.end_requested.is_set():
                 is_replaced = self._is_replaced
                 with self._engine.guard:
-                    await self._run(check, failures)
+                    await self._run(check, failures, throttle)
                 # A plug-in whose words never settle must not run at the short interval for ever.
                 retries = retries + 1 if failures.is_confirming and retries <= check.fall else 0
                 interval_s = _retry_s(check) if retries else check.interval_s
@@ -77,7 +79,7 @@ class CheckRunner:
                 with trio.move_on_after(interval_s - wall_time % interval_s + ROUNDING_S):
                     await is_replaced.wait()
 
-    async def _run(self, check: Check, failures: Failures) -> None:
+    async def _run(self, check: Check, failures: Failures, throttle: Throttle) -> None:
         engine = self._engine
         began_at = engine.clock()
         async with self._turn:
@@ -86,40 +88,45 @@ class CheckRunner:
         try:
             variables = {"SERF_SELF_NAME": engine.node.name, NAME_VARIABLE.decode(): check.name}
             result = await run_command(check.script, variables, self._launcher)
-            state, lines, output = _read_result(result, check)
+            stdout, _, errors = (part.decode("utf-8-sig", "replace") for part in result.output.rpartition(ERRORS_MARK))
+            state, messages = _judge(result, stdout, check)
         except CannotCheck as error:
-            state, output = CheckState.UNKNOWN, str(error)
-            lines = [Line(state, "its command cannot be started", NO_VERDICT)]
+            state, stdout, errors = CheckState.UNKNOWN, "", str(error)
+            messages = [Message(state, "its command cannot be started", NO_VERDICT)]
             runs = max(runs, 2)  # The handler service restarts in an upgrade.
         await trio.lowlevel.checkpoint_if_cancelled()  # The end of a command is shielded.
-        is_stopping = engine.life.end_requested.is_set() or pending_shutdown().state is ShutdownState.QUEUED
-        if is_stopping and state is not CheckState.OK:
-            return  # What the check watches may have been stopped already.
-        known = [failure[:2] for failure in self._verdicts.of(check.name)]
-        failing = [] if state is CheckState.OK else lines
+        report = self._reports.get(check.name, CheckReport(check.name))
+        text = "\n".join(excerpt(message.text) for message in messages)
+        ran_at = engine.wall(began_at)
+        if state is not CheckState.OK:
+            level = logging.INFO if state is report.state else logging.WARNING
+            details = f"output={excerpt(text)!r} errors={errors.rstrip()[-DETAIL_LENGTH_MAX:]!r}"
+            throttle.log(log, level, f"check failed name={check.name} state={state} {details}", state, engine.clock())
+            if engine.life.end_requested.is_set() or pending_shutdown().state is ShutdownState.QUEUED:
+                return  # What the check watches may have been stopped already.
+            report = report._replace(last_failure=ran_at, last_failure_text=text)
+        failing = [] if state is CheckState.OK else messages
         failures.update(failing, runs, (runs - 1 - EARLY_SHARE) * _retry_s(check), began_at)
-        confirmed = failures.confirmed
-        self._verdicts.replace(check.name, confirmed)
-        text = "\n".join(excerpt(line.text) for line in lines)
-        self._reports[check.name] = CheckReport(check.name, state, text, engine.wall(began_at), output=output)
-        if any(failure[:2] not in known for failure in confirmed):
-            log.warning("check failed name=%s state=%s output=%r", check.name, state, output[-DETAIL_LENGTH_MAX:])
+        self._verdicts.replace(check.name, failures.confirmed)
+        output = "\n".join(filter(None, (stdout[:OUTPUT_BYTES_MAX].rstrip(), errors.rstrip())))
+        self._reports[check.name] = report._replace(state=state, text=text, last_run=ran_at, output=output)
 
 
 def _retry_s(check: Check) -> float:
     return min(check.interval_s, RETRY_MAX_S)
 
 
-def _read_result(result: ProcessResult, check: Check) -> tuple[CheckState, list[Line], str]:
-    """Return the state of a run, the lines that may leave the machine, and all of its output."""
-    stdout, _, stderr = result.output.rpartition(ERRORS_MARK)
-    output = b"\n".join(filter(None, (stdout.rstrip(), stderr.rstrip()))).decode(errors="replace")
-    if result.timed_out:
-        text = f"no result within {format_duration(check.timeout_s)}"
-        return CheckState.UNKNOWN, [Line(CheckState.UNKNOWN, text, NO_VERDICT)], output
+def _judge(result: ProcessResult, stdout: str, check: Check) -> tuple[CheckState, list[Message]]:
+    """Return the state of a run, and the messages that may leave the machine."""
+    has_verdict = result.status in STATES and not result.timed_out
+    state = STATES[result.status] if has_verdict else CheckState.UNKNOWN
+    messages = messages_of(stdout, state)
     ending = f"its command {result.in_words()}"
-    if result.status not in STATES:
-        return CheckState.UNKNOWN, [Line(CheckState.UNKNOWN, ending, NO_VERDICT)], output
-    state = STATES[result.status]
-    lines = status_lines(stdout.decode("utf-8-sig", "replace"), state)
-    return state, lines if lines or result.succeeded else [line_of(state, ending)], output
+    if result.timed_out:
+        ending = f"no result within {format_duration(check.timeout_s)}"
+    if state is not CheckState.UNKNOWN:
+        return state, messages if messages or result.succeeded else [message_of(state, ending)]
+    text = "; ".join(message.text for message in messages)
+    if not (has_verdict and text):
+        text = f"{ending}: {text}".removesuffix(": ")
+    return state, [Message(state, text[:MESSAGE_LENGTH_MAX], NO_VERDICT)]

@@ -20,6 +20,8 @@ def checks_body(reports: Iterable[CheckReport], with_secrets: bool) -> dict[str,
             "IsTrouble": report.is_trouble,
             "Expires": report.expires,
             "Output": report.output if with_secrets else "",
+            "LastFailure": report.last_failure,
+            "LastFailureText": report.last_failure_text,
         }
         for report in sorted(reports, key=lambda report: report.name)
     ]

@@ -45,11 +45,13 @@ class CheckReport(NamedTuple):
 
     name: str
     state: CheckState = CheckState.NOT_RUN
-    text: str = ""  # What may leave the machine: the status lines, or else how the command has ended.
+    text: str = ""  # What may leave the machine: the messages, or else how the command has ended.
     last_run: float = 0.0
     is_trouble: bool = False  # A failure becomes one only once further runs have confirmed it.
     expires: float = 0.0  # The end of a certificate.
     output: str = ""  # Only this machine's administrators may see this.
+    last_failure: float = 0.0  # The last run that has not passed, and its `text`.
+    last_failure_text: str = ""
 
 
 def describe_check(name: str) -> str:
@@ -70,7 +72,7 @@ def silence_alias(name: str) -> str:
 
 
 def words_of(text: str) -> frozenset[str]:
-    """Return the words of a status line that say what is wrong. Numbers and their units only say how much."""
+    """Return the words of a message that say what is wrong. Numbers and their units only say how much."""
     return frozenset(word_positions(text))
 
 

@@ -6,33 +6,26 @@ import os
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from gossipd.daemon.handlers.launch.process import (
-    OUTPUT_BYTES_MAX,
-    READ_BYTES,
-    ProcessResult,
-    ScriptProcess,
-)
+from gossipd.daemon.handlers.launch.process import READ_BYTES, ProcessResult, ScriptProcess
 from gossipd.daemon.handlers.launch.user import User
 
 NAME_VARIABLE = b"SERF_CHECK_NAME"
 ERRORS_MARK = b"\0"  # In the result, this separates the start of the standard output from the end of the errors.
 ERRORS_BYTES_MAX = 1000
-STDOUT_BYTES_MAX = OUTPUT_BYTES_MAX - ERRORS_BYTES_MAX - len(ERRORS_MARK)
-READ_STDOUT_BYTES_MAX = 256 * 1024  # A longer output has lost its start, and none of it is kept.
+STDOUT_BYTES_MAX = 64 << 10  # check_disk needs this much for about 200 mounts.
+CHECK_OUTPUT_BYTES_MAX = STDOUT_BYTES_MAX + len(ERRORS_MARK) + ERRORS_BYTES_MAX
 
 
 class PlugInProcess:
     def __init__(self, script: str, environment: Mapping[bytes, bytes], user: User | None) -> None:
         """Start the command. Raises what `ScriptProcess` does."""
-        self._errors = b""
+        self._stdout = self._errors = b""
         self._errors_fd, write_fd = os.pipe2(os.O_CLOEXEC)
         try:
             if user and user.command_prefix():  # Otherwise the user could not open /dev/stderr.
                 os.fchown(write_fd, user.uid, -1)
             os.set_blocking(self._errors_fd, False)
-            self._process = ScriptProcess(
-                script, environment, b"", errors=write_fd, user=user, kept_bytes=READ_STDOUT_BYTES_MAX
-            )
+            self._process = ScriptProcess(script, environment, b"", errors=write_fd, user=user, on_output=self._keep)
             self._process.watch(self._errors_fd, self._read_errors)
         except BaseException:
             os.close(self._errors_fd)
@@ -46,10 +39,14 @@ class PlugInProcess:
             self._read_errors()
         finally:
             os.close(self._errors_fd)
-        stdout = b"" if result.left_out else result.output
+        stdout = self._stdout
         if len(stdout) > STDOUT_BYTES_MAX:  # A part of a line would have other words than the line.
             stdout = stdout[:STDOUT_BYTES_MAX].rpartition(b"\n")[0] or stdout[:STDOUT_BYTES_MAX]
         return replace(result, output=stdout + ERRORS_MARK + self._errors, left_out=0)
+
+    async def _keep(self, data: bytes) -> None:
+        if len(self._stdout) <= STDOUT_BYTES_MAX:
+            self._stdout += data
 
     def _read_errors(self) -> bool:
         """Read what is waiting, and return False at the end of the stream."""

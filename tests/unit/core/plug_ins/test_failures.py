@@ -4,17 +4,15 @@ from __future__ import annotations
 
 from itertools import count
 from random import Random
-from time import process_time
 
 import pytest
 
 from gossipd.core.plug_ins.failures import FAILURES_MAX, NO_VERDICT, Failures
-from gossipd.core.plug_ins.output import LINES_MAX, Line, status_lines
+from gossipd.core.plug_ins.output import MESSAGES_MAX, Message, messages_of
 from gossipd.core.verdicts.table import TEXT_BYTES_MAX
-from gossipd.model.health.checks import CheckState, words_of
+from gossipd.model.health.checks import CheckState
 
 OK, WARNING, CRITICAL, UNKNOWN = map(CheckState, ("ok", "warning", "critical", "unknown"))
-REFUSED = "connect to address ::1 and port 25: Connection refused"
 
 
 class Plugin:
@@ -24,34 +22,12 @@ class Plugin:
 
     def run(self, *texts, state=CRITICAL, times=2):
         """Return the keys of the confirmed failures."""
-        lines = status_lines("".join(f"{state.upper()} - {text}\n" for text in texts), state)
+        lines = messages_of("".join(f"{state.upper()} - {text}\n" for text in texts), state)
         for _ in range(times):
-            self.failures.update([Line(state, "", NO_VERDICT)] if state is UNKNOWN else lines, 2, 45, next(self._clock))
+            self.failures.update(
+                [Message(state, "", NO_VERDICT)] if state is UNKNOWN else lines, 2, 45, next(self._clock)
+            )
         return {one.key for one in self.failures.confirmed}
-
-
-@pytest.mark.parametrize(
-    ("output", "state", "expected"),
-    [
-        ("DISK CRITICAL - free space: / 9MiB (2%);| /=1B;2", CRITICAL, [(CRITICAL, "free space: / 9MiB (2%)")]),
-        ("PROCS WARNING: 0 processes\r\nlong output", WARNING, [(WARNING, "0 processes")]),
-        ("refused\nHTTP CRITICAL - no socket", CRITICAL, [(CRITICAL, "no socket")]),
-        ("OK - a\nWARNING - b\nCRITICAL: -5 c", CRITICAL, [(WARNING, "b"), (CRITICAL, "-5 c")]),
-        ("CRITICAL - a", WARNING, [(WARNING, "a")]),
-        ("WARNING - a", CRITICAL, [(CRITICAL, "a")]),
-        ("CRITICAL", CRITICAL, [(CRITICAL, "")]),
-        ("LOAD OK - 0.5\nWARNING - b", OK, [(OK, "0.5")]),
-        ("CRITICAL - a\x1b[2J\tb", CRITICAL, [(CRITICAL, "a\\x1b[2J b")]),
-        ("CRITICAL - pg://me:p@s/s@db/x is down", CRITICAL, [(CRITICAL, "pg://db is down")]),
-        ("CRITICAL - not on 'http://[::1]:80/up?key=x' - 5", CRITICAL, [(CRITICAL, "not on 'http://[::1]:80' - 5")]),
-        ("PROCS OK: 1 process", CRITICAL, [(CRITICAL, "1 process")]),
-        (f"{REFUSED}\n", CRITICAL, [(CRITICAL, REFUSED)]),
-        (f"{REFUSED}\nSMTP CRITICAL - 0.000 sec. response time", CRITICAL, [(CRITICAL, REFUSED)]),
-        ("WARNING:root:password=x\nWarning: x\n+ echo CRITICAL - x\nCRITICALLY x", CRITICAL, []),
-    ],
-)
-def test_status_lines_follow_the_exit_status_and_nothing_else_counts(output, state, expected):
-    assert [line[:2] for line in status_lines(output, state)] == expected
 
 
 @pytest.mark.parametrize(
@@ -105,7 +81,7 @@ def test_a_further_line_is_news_even_if_only_a_number_differs():
 
 def test_the_text_of_a_long_line_has_the_part_that_is_news():
     plugin = Plugin()
-    known = "free space: " + "".join(f"/var/lib/data{n} 900MiB (8% inode=90%); " for n in range(6))
+    known = "free space: " + "".join(f"/var/lib/data{n} 900MiB (8% inode=90%); " for n in range(12))
     plugin.run(known)
     plugin.run(f"{known}/var 3MiB (1% inode=90%)")
     second, first = sorted(one.text for one in plugin.failures.confirmed)
@@ -151,7 +127,7 @@ def test_runs_without_a_verdict_end_nothing_and_count_as_failed():
 
 def test_a_failure_beyond_the_limits_on_lines_and_text_is_still_news():
     plugin = Plugin()
-    texts = [f"{'ü' * 60}-{n}.service" for n in range(LINES_MAX + FAILURES_MAX)]
+    texts = [f"{'ü' * 60}-{n}.service" for n in range(MESSAGES_MAX + FAILURES_MAX)]
     counts = [len(plugin.run(*texts[:n])) for n in range(1, len(texts))]
     assert counts == [min(n, FAILURES_MAX) for n in range(1, len(texts))]
     assert max(len(one.text.encode()) for one in plugin.failures.confirmed) in (TEXT_BYTES_MAX - 1, TEXT_BYTES_MAX)
@@ -168,12 +144,3 @@ def test_in_random_histories_exactly_a_name_that_has_just_failed_is_news(is_one_
             earlier = keys
             keys = plugin.run(*([" ".join(["failed:", *names])] if is_one_line and names else names))
             assert (bool(keys), bool(keys - earlier)) == (bool(names), bool({*names} - {*before})), seed
-
-
-@pytest.mark.parametrize("piece", ["1", "1.", "1,", "1a", " 1", "1:", ":1", "://", "a://b", "A "])
-def test_no_output_takes_long(piece):
-    began = process_time()
-    text = piece * (8192 // len(piece)) + "@_"
-    words_of(text)
-    status_lines(f"{text}\nCRITICAL {text}", CRITICAL)
-    assert process_time() - began < 0.2

@@ -71,13 +71,35 @@ def test_an_invalid_row_is_skipped(invalid):
     assert [(one.member, one.text.isprintable(), len(one.text)) for one in table] == [("b", True, TEXT_BYTES_MAX)]
 
 
-def test_a_full_table_gives_up_ends_for_failures_and_a_push_pull_begins_with_the_own():
+def flood(member):
+    return [row(member, f"check_{n // 20}/{n}", "critical") for n in range(VERDICTS_MAX)]
+
+
+def test_a_member_that_fills_the_table_hides_no_failure_and_no_end_of_another():
     table = VerdictTable("me")
-    table.merge_rows([row(state="ok"), *(row(f"{n:0500}", text="x" * 200) for n in range(VERDICTS_MAX - 1))], 0)
-    table.merge_rows([row("b"), row("c")], 0)
-    assert [bool(table.get(name, "disks/1")) for name in "abc"] == [False, True, False]
-    table.replace("disks", [Verdict("me", "disks/1", CheckState.WARNING)], CheckState.OK, 0, 0)
+    table.merge_rows(flood("noisy"), 0)
+    table.merge_rows([row("b", "raid/1"), row("b", "raid/2"), row("c", state="ok"), row("noisy", "raid/1")], 0)
+    kept = states(table)
+    table.merge_rows(flood("noisy"), 0)
+    assert states(table) == kept
+    assert (len(kept), table.is_full) == (VERDICTS_MAX, True)
+    assert kept.keys() > {("b", "raid/1"), ("b", "raid/2"), ("c", "disks/1"), ("noisy", "raid/1")}
+
+
+@pytest.mark.parametrize("state", ["ok", "critical"])
+def test_a_fault_that_all_members_have_or_had_hides_no_rare_one(state):
+    table = VerdictTable("me")
+    table.merge_rows([row(f"n{n}", state=state) for n in range(VERDICTS_MAX)], 0)
+    table.merge_rows([row("n7", "raid/1"), row("last", "raid/1")], 0)
+    assert [one.member for one in table if one.subject == "raid"] == ["n7", "last"]
+
+
+def test_a_push_pull_is_limited_and_has_the_failures_of_others_before_many_own_ones():
+    table = VerdictTable("me")
+    own = [Verdict("me", f"log/{n}", CheckState.WARNING, "ü" * 400) for n in range(VERDICTS_MAX)]
+    table.replace("log", own, CheckState.OK, 0, 0)
+    table.merge_rows([row("b")], 0)
     rows = table.rows(bool, 0)
-    assert rows[0].startswith(b'["me"')
+    assert [json.loads(one)[0] for one in rows[:3]] == ["me", "b", "me"]
     assert ROWS_BYTES_MAX - 1000 < sum(map(len, rows)) <= ROWS_BYTES_MAX
-    assert len(table.rows("me".__eq__, 0)) == 1
+    assert len(table.rows("b".__eq__, 0)) == 1

@@ -11,10 +11,11 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from gossipd.config.checks import CHECKS_MAX, Check
 from gossipd.core.commands import AddSilence
 from gossipd.core.verdicts import gossip as verdict_gossip
 from gossipd.core.verdicts import table
-from gossipd.core.verdicts.table import VerdictTable
+from gossipd.core.verdicts.table import MEMBER_FAILURES_MAX, VerdictTable
 from gossipd.daemon.handlers.alerts.path import PathState
 from gossipd.errors import CommandError
 from gossipd.model.health.checks import silence_alias
@@ -176,16 +177,70 @@ async def test_a_silence_for_a_check_covers_no_other_and_one_for_a_service_no_ch
 
 
 @in_virtual_time
-async def test_only_status_lines_leave_the_machine(tmp_path):
+async def test_a_failure_that_one_run_finds_is_logged_and_shown_and_is_an_alert_with_fall_1(tmp_path, caplog):
+    async with check_cluster(tmp_path, size=2) as cluster:
+        cluster.checks[2] = [CHECKS[0], Check("check_log", "tail", fall=1)]
+        cluster.live[2].runner.replace(cluster.checks[2])
+        await trio.sleep(20)
+        for name in "disks", "check_log":
+            cluster.print(2, name, "(1) < ERROR 7", errors="slow")
+        await trio.sleep(60)
+        for name in "disks", "check_log":
+            cluster.print(2, name)
+        assert await cluster.news() == [
+            "Trouble: n2: check check_log is critical: (1) < ERROR 7",
+            "All clear: check check_log passes on n2",
+        ]
+        assert caplog.messages.count("check failed name=disks state=critical output='(1) < ERROR 7' errors='slow'") == 1
+        for report in await cluster.live[1].reports.of("n2"):
+            assert (report.state, report.last_failure_text) == ("ok", "(1) < ERROR 7")
+            assert report.last_run - report.last_failure in (120, 180)
+
+
+@pytest.mark.parametrize(
+    ("output", "status", "reason"),
+    [
+        ("UNKNOWN - no such user\nUsage: x", 3, "no such user; Usage: x"),
+        ("UNKNOWN", 3, "its command failed with status 3"),
+        ("inactive", 4, "its command failed with status 4: inactive"),
+    ],
+)
+@in_virtual_time
+async def test_a_run_without_a_verdict_has_its_output_in_the_alert(tmp_path, output, status, reason):
+    async with check_cluster(tmp_path, size=2) as cluster:
+        cluster.print(2, "disks", output, status)
+        assert await cluster.news() == [f"Trouble: n2: check disks fails: {reason}"]
+
+
+@pytest.mark.parametrize("noisy", sized([1], [1, 12]))
+@in_virtual_time
+async def test_members_with_all_the_failures_that_they_can_have_hide_none_of_others(tmp_path, noisy):
+    async with check_cluster(tmp_path, size=noisy + 3) as cluster:
+        for number in range(4, noisy + 4):
+            cluster.checks[number] = [Check(f"c{n}", f"plug-in {n}", interval_s=3600.0) for n in range(CHECKS_MAX)]
+            for n in range(CHECKS_MAX):
+                cluster.print(number, f"c{n}", "".join(f"CRITICAL - x{number}-{n}-{line}\n" for line in range(20)))
+            cluster.live[number].runner.replace(cluster.checks[number])
+        await cluster.news(200)
+        own = cluster.live[4].engine.node.verdicts.own_failures()
+        assert (len(own), len({one.subject for one in own})) == (MEMBER_FAILURES_MAX + CHECKS_MAX - 5, CHECKS_MAX)
+        for number in 2, 3:
+            cluster.print(number, "disks", f"CRITICAL - md{number} is degraded")
+            await trio.sleep(NOTICED_S)
+            assert any(f"md{number} is degraded" in mail["text"] for mail in cluster.delivered())
+
+
+@in_virtual_time
+async def test_standard_output_leaves_the_machine_and_standard_error_does_not(tmp_path):
     async with check_cluster(tmp_path) as cluster:
-        cluster.print(2, "disks", "login with hunter2 failed", errors="CRITICAL: hunter2 is wrong")
-        cluster.print(2, "units", "CRITICAL - no answer from pg://me:hunter2@db/x\nhunter2 | hunter2")
+        cluster.print(2, "disks", "login failed", errors="CRITICAL: hunter2 is wrong")
+        cluster.print(2, "units", "CRITICAL - no answer from pg://me:hunter2@db/x\nsee the log | hunter2=1")
         await trio.sleep(NOTICED_S)
         [mail] = cluster.delivered()
         assert not list(schema_problems(mail, "ALERT"))
         assert cluster.reasons(1) == [
-            "n2: check disks is critical: its command failed with status 2",
-            "n2: check units is critical: no answer from pg://db",
+            "n2: check disks is critical: login failed",
+            "n2: check units is critical: no answer from pg://db/x; see the log",
         ]
         remote = await cluster.live[1].reports.of("n2")
         own = await cluster.live[2].reports.of("")
