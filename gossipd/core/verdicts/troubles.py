@@ -71,7 +71,7 @@ def _advice(subject: str, is_own: bool) -> Advice:
     if subject.startswith(ALERTS):
         return advise(f"for the error, and again after the repair, {where}run:", command("gossipctl alert test"))
     if subject.startswith(CERTIFICATE):
-        return advise("renew it; if its file is new already, reload the server")
+        return advise("renew it, or the authority if one is named; if the files are new already, reload the server")
     again = "to run the check again now:", command("gossipctl reload")
     return advise(f"for its output, {where}run:", command("gossipctl checks"), *again)
 

@@ -1,16 +1,27 @@
-"""Creates the TLS settings of HTTPS checks. They take time and memory, so they are created on first use and shared."""
+"""Creates the TLS settings of HTTPS checks on first use, because they take time and memory, and reads certificates.
+
+Python's decoder fails on some certificates that OpenSSL accepts, so their dates are taken from the encoded form.
+"""
 
 from __future__ import annotations
 
 import os
+import re
 import ssl
 import stat
+from contextlib import suppress
+from datetime import datetime
 from functools import lru_cache
 
+import trio
+
+from gossipd.daemon.checks.certificates import Validity
 from gossipd.errors import ConfigError
 
 CONTEXTS_MAX = 24  # Each version of a file has one. A node's tags have room for fewer services than this.
 CA_FILE_BYTES_MAX = 4 << 20  # Debian's bundle of all public authorities has about 200 KB.
+
+_TIME = re.compile(rb"(?:\x17\x0d|\x18\x0f)(\d{12,14})Z")  # A certificate's first two are its lifetime (RFC 5280 §4.1).
 
 
 def tls_context(verify: bool | str) -> ssl.SSLContext:
@@ -45,3 +56,24 @@ def _create_context(verify: bool | str, file_version: tuple[int, ...]) -> ssl.SS
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     return context
+
+
+def verified_chain(stream: trio.SSLStream[trio.abc.Stream]) -> tuple[Validity, ...]:
+    """Return the certificates that verification has used, from the server's own to the trusted one."""
+    chain = []
+    # The public method needs Python 3.13 and gives no names, and trio 0.22 does not forward it.
+    for depth, certificate in enumerate(stream._ssl_object._sslobj.get_verified_chain()):  # type: ignore[attr-defined]
+        name = f"at depth {depth}"
+        with suppress(KeyError, ValueError, ssl.SSLError):
+            name = dict(pair for part in certificate.get_info()["subject"] for pair in part)["commonName"] or name
+        with suppress(ValueError):
+            start, end = _TIME.findall(ssl.PEM_cert_to_DER_cert(certificate.public_bytes()))[:2]
+            chain.append(Validity(_seconds(start.decode()), _seconds(end.decode()), name if depth else ""))
+    return tuple(chain)
+
+
+def _seconds(digits: str) -> float:
+    """Convert [YY]YYMMDDhhmmss to Unix seconds. Earlier times count as 1970, because `datetime` has no year 0."""
+    if len(digits) == len("YYMMDDhhmmss"):
+        digits = ("19" if digits >= "50" else "20") + digits
+    return datetime.fromisoformat(f"{digits[:8]}T{digits[8:]}Z").timestamp() if digits >= "1970" else 0

@@ -48,7 +48,7 @@ class CheckReport(NamedTuple):
     text: str = ""  # What may leave the machine: the messages, or else how the command has ended.
     last_run: float = 0.0
     is_trouble: bool = False  # A failure becomes one only once further runs have confirmed it.
-    expires: float = 0.0  # The end of a certificate.
+    expires: float = 0.0  # The earliest end in a chain of certificates.
     output: str = ""  # Only this machine's administrators may see this.
     last_failure: float = 0.0  # The last run that has not passed, and its `text`.
     last_failure_text: str = ""

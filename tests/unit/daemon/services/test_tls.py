@@ -5,12 +5,15 @@ from __future__ import annotations
 import os
 import ssl
 from contextlib import suppress
+from datetime import datetime
+from time import time
 
 import pytest
 import trio
 import trio.testing
 
 from gossipd.config.services import Service
+from gossipd.daemon.checks.certificates import Validity
 from gossipd.daemon.services.checks import CannotCheck, CheckResult, check_port
 from gossipd.daemon.services.tls import CA_FILE_BYTES_MAX, CONTEXTS_MAX, tls_context
 from gossipd.daemon.settings.warnings import check_warnings
@@ -34,8 +37,8 @@ def ca(tmp_path):
 
 @pytest.fixture
 def check(tmp_path):
-    async def check(verify, host="shop.test", days=1):
-        (tmp_path / "server.pem").write_text(AUTHORITY.issue(host, days))
+    async def check(verify, host="shop.test", days=1, pem=""):
+        (tmp_path / "server.pem").write_text(pem or AUTHORITY.issue(host, days))
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(tmp_path / "server.pem")
         names = []
@@ -116,8 +119,47 @@ async def test_a_server_without_tls_fails():
     assert (await check_port(shop(False, 0.01), "10.0.0.2", Server(then="hang").connect)).reason == "timeout"
 
 
+def days_left(result):
+    return [(one.authority, round((one.end - time()) / 86400)) for one in result.chain]
+
+
 @in_real_time
-async def test_a_check_reports_the_lifetime_of_a_certificate_only_if_it_is_verified(check, ca):
-    result = await check(str(ca), days=2)
-    assert (result.reason, result.validity.end - result.validity.start) == ("", 12 * 86400)
-    assert (await check(False)).validity is None
+async def test_a_check_reports_the_chain_only_if_it_is_verified(check, ca):
+    intermediate = Authority("Zwischenstelle Süd", days=20, parent=AUTHORITY)
+    result = await check(str(ca), pem=intermediate.issue("shop.test", 300) + intermediate.pem)
+    assert (result.reason, days_left(result)) == ("", [("", 300), ("Zwischenstelle Süd", 20), ("Test CA", 1)])
+    assert result.chain[0].end - result.chain[0].start == 310 * 86400
+    assert (await check(False)).chain == ()
+
+
+@in_real_time
+async def test_an_expired_certificate_that_verification_does_not_use_is_ignored(check, ca):
+    cross_signed = Authority(days=-1, parent=Authority("Old CA"), key=AUTHORITY.key)
+    result = await check(str(ca), pem=AUTHORITY.issue("shop.test", 5) + cross_signed.pem)
+    assert (result.reason, days_left(result)) == ("", [("", 5), ("Test CA", 1)])
+
+
+@in_real_time
+async def test_a_rejected_chain_has_an_error_and_no_dates(check, ca):
+    assert (await check(str(ca), days=-1)).chain == (Validity(0, 0, rejection="certificate has expired"),)
+
+
+@pytest.mark.parametrize(
+    ("edits", "expected"),
+    [
+        ({}, Validity(946684800, 2556144000, "Odd")),
+        ({b"000101000000Z": b"500101000000Z"}, Validity(0, 2556144000, "Odd")),
+        ({b"20510101000000Z": b"99991231235959Z"}, Validity(946684800, 253402300799, "Odd")),
+        ({b"\x30\x20\x17\x0d00": b"\x30\x22\x18\x0f0001"}, Validity(0, 2556144000, "Odd")),  # Go's unset time
+        ({b"\x30\x20\x17\x0d00": b"\x30\x22\x18\x0f0000"}, Validity(0, 2556144000, "Odd")),
+        ({b"\x0c\x03Odd": b"\x14\x03\xd6dd"}, Validity(946684800, 2556144000, "Ödd")),  # Latin-1
+        ({b"\x55\x04\x03\x0c\x03Odd": b"\x55\x04\x0a\x0c\x03Odd"}, Validity(946684800, 2556144000, "at depth 1")),
+        ({b"odd.test": b"\xffdd.test"}, Validity(946684800, 2556144000, "at depth 1")),
+    ],
+)
+@in_real_time
+async def test_the_dates_of_an_odd_certificate_are_read(check, ca, edits, expected):
+    odd = Authority("Odd", lifetime=(datetime(2000, 1, 1), datetime(2051, 1, 1)), host="odd.test", edits=edits)
+    ca.write_text(odd.pem)
+    result = await check(str(ca), pem=odd.issue("shop.test"))
+    assert (result.reason, result.chain[1:]) == ("", (expected,))
