@@ -17,7 +17,7 @@ from fnmatch import fnmatch
 import tomli_w
 
 from gossipd.core.alerting.member_index import FIRST_CHECK_S
-from gossipd.daemon.handlers.alerts.path import RETEST_MIN_S
+from gossipd.daemon.handlers.alerts.path import HEAD_START_S, RETEST_MIN_S
 from tests.support.disks import small_disk
 from tests.support.netns import Network
 from tests.support.processes import ROOT, Lab, wait_until, wait_until_all_alive
@@ -164,10 +164,12 @@ def broken_mail(site: Site) -> None:
     code, output, *_ = site.agents["g1"].ctl("status")
     assert code != 0 and "relay is down" in " ".join(output.split()), output
     broken.unlink()
-    wait_until(lambda: "Subject: All clear" in "".join(site.mails()), "the all-clear", RETEST_MIN_S + MAIL_S)
-    # One member has delivered the alert. Each of the others has tested its own path once, with two mails.
+    wait_until(
+        lambda: "Subject: All clear" in "".join(site.mails()), "the all-clear", RETEST_MIN_S + HEAD_START_S + MAIL_S
+    )
+    # One member has delivered the alert. Each of the others has tested its own path once, with one mail.
     tests = [path for path in site.lab.directory.glob("*.mail") if "Subject: Test: " in path.read_text()]
-    assert len(tests) == 2 * (len(NAMES) - 1), site.mails()
+    assert len(tests) == len(NAMES) - 1, site.mails()
     for path in tests:
         path.unlink()
 

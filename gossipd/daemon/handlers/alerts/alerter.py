@@ -222,7 +222,8 @@ class _Channel:
         engine = self._engine
         id = os.urandom(ID_BYTES).hex()
         cluster = engine.node.config.swim.cluster
-        for event in trial_events(id, engine.node.name, cluster, engine.wall_time(), is_requested):
+        alert, all_clear = trial_events(id, engine.node.name, cluster, engine.wall_time(), is_requested)
+        for event in (alert, all_clear) if is_requested or self.path.needs_full_test() else (all_clear,):
             result = await self._run_script(event, id, is_test=True)
             if not result.succeeded:
                 return result

@@ -5,7 +5,7 @@ misses half of the cluster therefore stays on the machine, and lasts only while 
 have missed this node too, a test then decides.
 
 After an outage of the mail system, one member delivers the alert, and the others have nothing left to send. They test
-their paths by themselves, which causes no more messages than if the administrator had to.
+their paths by themselves, because only a delivery shows that a member has no fault of its own as well.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from gossipd.core.alerting.incidents import Incident
 from gossipd.core.alerting.topics import CONTACT
 from gossipd.core.plug_ins.failures import Failure
 from gossipd.core.serf.tags import has_once_tag
-from gossipd.core.verdicts.table import subject_of
+from gossipd.core.verdicts.table import Verdict, subject_of
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.health.faults import Fault
 from gossipd.model.health.alert_paths import AlertPath
@@ -27,6 +27,7 @@ from gossipd.model.health.troubles import Trouble
 
 RETEST_MIN_S = 120.0  # The pause before a test. It doubles with each further one.
 RETEST_MAX_S = 3600.0
+HEAD_START_S = 15.0  # One member tests this much earlier, so that the others need no full test.
 
 
 class PathState:
@@ -35,6 +36,7 @@ class PathState:
         self._verdicts = engine.verdicts
         self._subject = ALERTS + key
         self._doubtful_failure = False
+        self._has_failed_test = False
         self._retest_at = inf
         self._retest_s = RETEST_MIN_S
 
@@ -57,20 +59,34 @@ class PathState:
     def needs_test(self, now: float) -> bool:
         """Return True if a failed path should be tested now. This is called while no message waits."""
         if self._retest_at == inf and self._verdicts.of(self._subject):
-            self._retest_at = now + self._retest_s
+            is_first = all(self._engine.node.name <= one.member for one in self._known_verdicts())
+            self._retest_at = now + self._retest_s + (0 if is_first else HEAD_START_S)
         if now < self._retest_at:
             return False
         self._retest_at = inf
         self._retest_s = min(2 * self._retest_s, RETEST_MAX_S)
         return True
 
+    def needs_full_test(self) -> bool:
+        """Return False if a test may consist of an all-clear alone, which leaves no incident open.
+
+        A script may ignore that, or reject its unknown ID. So it is tried once, after another member's recovery.
+        """
+        ends = (one.member for one in self._known_verdicts() if one.state is CheckState.OK)
+        return self._has_failed_test or all(name == self._engine.node.name for name in ends)
+
+    def _known_verdicts(self) -> list[Verdict]:
+        return [one for one in self._engine.node.verdicts if one.subject == self._subject]
+
     def note_success(self) -> None:
+        self._has_failed_test = False
         self._retest_at = inf
         self._retest_s = RETEST_MIN_S
         self.excuse()
         self._verdicts.replace(self._subject, [])
 
     def note_failure(self, fault: Fault, is_test: bool) -> None:
+        self._has_failed_test |= is_test
         node = self._engine.node
         is_cut_off = node.isolated_since is not None or 2 * len(node.failed()) >= node.member_count()
         if is_cut_off and not is_test and not self._verdicts.of(self._subject):
@@ -99,9 +115,7 @@ class PathState:
         node = self._engine.node
         live = (one for one in node.members() if once and one.status == "alive" and has_once_tag(one.meta, once))
         names = {node.name, *(one.name for one in live)}
-        broken = names.intersection(
-            one.member for one in node.verdicts if one.is_failing and one.subject == self._subject
-        )
+        broken = names.intersection(one.member for one in self._known_verdicts() if one.is_failing)
         if self._doubtful_failure:  # Nothing shows whether the others can do better.
             return AlertPath(once, [], sorted({node.name, *broken}))
         return AlertPath(once, sorted(names - broken), sorted(broken))

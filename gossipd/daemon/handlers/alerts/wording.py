@@ -48,13 +48,15 @@ def trouble_event(report: AlertReport, cluster: str, wall_time: float) -> Troubl
     return _event(report, cluster, summary, lines, is_test=False)
 
 
-def trial_events(id: str, node: str, cluster: str, wall_time: float, is_requested: bool = True) -> list[TroubleEvent]:
+def trial_events(id: str, node: str, cluster: str, wall_time: float, is_requested: bool) -> list[TroubleEvent]:
     """Return a test alert and its all-clear."""
     group = Reported(TroubleCause.ALERT, (node,), (), int(wall_time), "this is only a test")
     groups = [Described(group, [])]
     incident = Incident(id, 0, 0)
     lines = [f"This is only a test. It was requested on {node} at {_clock(wall_time)}, with: gossipctl alert test"]
+    end = "an all-clear"
     if not is_requested:
+        end = "alerts can be sent again"  # It may arrive without the alert.
         lines = [f"This is only a test. {node} has sent it at {_clock(wall_time)}, because its last alert had failed."]
     return [
         _event(
@@ -64,7 +66,7 @@ def trial_events(id: str, node: str, cluster: str, wall_time: float, is_requeste
             lines,
             is_test=True,
         )
-        for state, what in ((State.BEGUN, "an alert"), (State.OVER, "an all-clear"))
+        for state, what in ((State.BEGUN, "an alert"), (State.OVER, end))
     ]
 
 
