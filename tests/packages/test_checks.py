@@ -15,11 +15,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from gossipd.config.loader import load
 from tests.packages import podman
 from tests.packages.conftest import TOLERATES_SLOW_RESTARTS, installed_layers
 from tests.packages.test_cronsim import install_cronsim
 from tests.support.booted import BASE, OLDEST, RUN_S
 from tests.support.pages import commands_in, section_of
+from tests.support.paths import ROOT
 from tests.support.processes import wait_until
 from tests.support.slow import IS_SOAK, sized
 
@@ -72,6 +74,15 @@ gossipctl status -o json; gossipctl checks --node web2 -o json; gossipctl events
 journalctl -o export; cat /var/lib/gossipd/*
 """
 RENEW = "mv /etc/ssl/new.pem /etc/ssl/shop.pem; systemctl reload nginx"
+RESTARTING_UNITS = """\
+set -e
+start() { systemd-run -q -u "$1" -p Restart=always -p RestartSec=0.2 -p StartLimitIntervalSec=0 "${@:3}" sh -c "$2"; }
+start worker 'sleep 0.1'
+start limited 'exec sleep 99' -p RuntimeMaxSec=0.1
+start once 'mkdir /root/once || exec sleep 99; exit 1'
+start stopped 'exit 1'
+start repaired 'test -e /root/repaired && exec sleep 99; sleep 0.2; exit 1' -p Restart=on-failure
+"""
 
 NO_BACKUP = "web2: check backup is critical: no backup for 26 hours"
 NO_CRON = "web2: check cron is critical: 0 processes with command name 'cron'"
@@ -290,6 +301,22 @@ def test_each_failure_has_one_alert_and_one_all_clear_through_a_deploy_and_a_reb
     (newest,) = (mail for mail in endings if "alerts can be sent again" in mail.news)
     assert newest.subject.startswith("All clear: "), endings
     assert SECRET not in str(fleet.mails())
+
+
+def test_a_crash_loop_is_reported_until_it_ends_and_other_restarts_are_not(boot, system):
+    """The recipe's periods are shortened from minutes to seconds."""
+    (machine,) = boot("web1", layers=[system])
+    (check,) = (c for c in load([str(ROOT / "packaging/examples/machine-checks.toml")]).checks if c.name == "units")
+    machine.write("/root/units", check.run.replace("lasting_s=300 stable_s=600", "lasting_s=2 stable_s=4"))
+    machine.run("systemctl reset-failed; sh /root/units")
+    machine.run(RESTARTING_UNITS)
+    repaired, stopped = (f"CRITICAL - {name}.service keeps crashing\n" for name in ("repaired", "stopped"))
+    machine.wait("test $(sh /root/units | wc -l) -ge 2", SOON_S)
+    for _ in range(10):
+        assert machine.finish("sh /root/units") == (2, repaired + stopped)
+    assert machine.finish("systemctl stop stopped; sh /root/units") == (2, repaired)
+    machine.run("touch /root/repaired")
+    machine.wait("sh /root/units", SOON_S)
 
 
 @pytest.mark.soak
