@@ -115,7 +115,7 @@ class OwnVerdicts:
             raise WireError(BAD_FIELD, "record of checks") from None
         for subject, rows in stored.items():
             self._starts |= {f"{subject}/{failure.key}": start for failure, start in rows}
-            self.replace(subject, [failure for failure, _ in rows])
+            self._publish(subject, [failure for failure, _ in rows], CheckState.OK)
 
 
 def _read_row(row: object) -> tuple[Failure, int]:

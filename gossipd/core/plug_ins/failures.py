@@ -84,9 +84,7 @@ class Failures:
         for followed, message in matched.items():
             followed.absences = 0
             self._apply(followed, message, runs, duration_s, now)
-        if all(
-            message.state is not CheckState.UNKNOWN for message in messages
-        ):  # Otherwise nothing is known of the others.
+        if all(one.state is not CheckState.UNKNOWN for one in messages):  # Otherwise nothing is known of the others.
             successors = [message for followed, message in matched.items() if not followed.message]
             lost = lost[: len(successors)]
             for followed, message in zip(lost, successors, strict=False):

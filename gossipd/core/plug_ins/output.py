@@ -19,7 +19,7 @@ from gossipd.model.health.checks import FAILING, CheckState, word_positions, wor
 
 LINES_MAX = 2000  # Further lines are not read.
 MESSAGES_MAX = 20  # Further messages are joined to the last of these.
-MESSAGE_LENGTH_MAX = 8192
+MESSAGE_BYTES_MAX = 8192
 STATES = {0: CheckState.OK, 1: CheckState.WARNING, 2: CheckState.CRITICAL, 3: CheckState.UNKNOWN}
 """The states by exit status. Any other one is unknown too."""
 
@@ -30,10 +30,9 @@ _STATUS_LINE = re.compile(
 _VALUE = r"(?:'[^']+'|[^\s=|']+)=[-\d.U]"
 _PERFORMANCE_DATA = re.compile(rf"\|\s*(?:{_VALUE}.*|$)")
 _TALLY = re.compile(r"ok=\d+, warning=\d+, critical=\d+, unknown=\d+")
-_PLUG_IN_NAME = re.compile(r"^[A-Z][A-Z0-9_ -]*: ")
 # A password may have any character, but a path may have an @ too. A port or a slash shows that the host has begun.
-_CREDENTIALS = re.compile(r"(?<=://)(?:[^\s/:\[]*:(?!\d+/)(?:(?!://|\?\w+=)\S)*|[^\s/?]*)@")
-_QUERY = re.compile(r"(://[^\s?]*)(\?[^\s#\"]*[^\s#\"'),.;:>])?")
+_CREDENTIALS = re.compile(r"(?<=://)(?:[^\s/:\[\"]*:(?!\d+[/\"])(?:(?!://|\?\w+=)\S)*|[^\s/?\"]*)@")
+_QUERY = re.compile(r"(/[^\s?]*)(\?[^\s#]*[^\s#\"'),.;:>])?")
 _CUT = "..."
 
 
@@ -49,45 +48,54 @@ class _Line(NamedTuple):
     indent: int = 0
 
 
-def message_of(state: CheckState, text: str) -> Message:
-    text = printable(" ".join(text.split())[:MESSAGE_LENGTH_MAX])
-    return Message(state, text, words_of(_PLUG_IN_NAME.sub("", text)))
-
-
 def excerpt(text: str, focus: Collection[str] = ()) -> str:
     """Return as much of a text as a verdict may have: its end, and its start or the first of the words in `focus`."""
-    if len(encoded := to_bytes(text)) <= TEXT_BYTES_MAX:
+    if len(to_bytes(text)) <= TEXT_BYTES_MAX:
         return text
     start = next((at for word, at in word_positions(text).items() if word in focus), 0)
     if len(to_bytes(text[:start])) > TEXT_BYTES_MAX // 2:
         return excerpt(_CUT + text[start:])
-    end = _CUT.encode() + encoded[-TEXT_BYTES_MAX // 4 :]
-    return (encoded[: TEXT_BYTES_MAX - len(end)] + end).decode(errors="ignore")
+    return _without_middle(text, TEXT_BYTES_MAX)
+
+
+def _without_middle(text: str, bytes_max: int) -> str:
+    if len(encoded := to_bytes(text)) <= bytes_max:
+        return text
+    end = _CUT.encode() + encoded[-bytes_max // 4 :]
+    return (encoded[: bytes_max - len(end)] + end).decode(errors="ignore")
 
 
 def messages_of(output: str, state: CheckState) -> list[Message]:
-    """Return the messages of a run whose exit status means `state`. The worst of them has that state."""
+    """Return the messages of a run whose exit status means `state`. The worst has that state. `UNKNOWN` has one."""
     groups = _divide(_relevant([*_read_lines(with_full_disks(output, state), state)], state))
-    if len(groups) > MESSAGES_MAX:
-        groups[MESSAGES_MAX - 1 :] = [[line for group in groups[MESSAGES_MAX - 1 :] for line in group]]
+    last = 0 if state is CheckState.UNKNOWN else MESSAGES_MAX - 1
+    if groups[last:]:
+        groups[last:] = [[line for group in groups[last:] for line in group]]
     critical = [any(line.state is CheckState.CRITICAL for line in group) for group in groups]
     messages = []
     counts: Counter[frozenset[str]] = Counter()
     for group, is_critical in zip(groups, critical, strict=True):
         is_milder = state is CheckState.CRITICAL and any(critical) and not is_critical
-        text = "".join(f"{line.text} " if line.text.endswith((":", ".")) else f"{line.text}; " for line in group)
-        message = message_of(CheckState.WARNING if is_milder else state, text.strip("; "))
-        counts[message.words] += 1  # A further message is a further failure, even if only a number tells them apart.
-        messages.append(message._replace(words=message.words.union(f"#{n}" for n in range(1, counts[message.words]))))
+        # Details may change all the time, as a list of processes does. Only a further line of them is news.
+        main = [line for line in group if line.state and line.text] or group
+        words = words_of(_joined(main)).union(f"+{n}" for n in range(len(group) - len(main)))
+        counts[words] += 1  # A further message is a further failure, even if only a number tells them apart.
+        words = words.union(f"#{n}" for n in range(1, counts[words]))
+        messages.append(Message(CheckState.WARNING if is_milder else state, _joined(group), words))
     return messages
+
+
+def _joined(lines: list[_Line]) -> str:
+    text = "".join(f"{line.text} " if line.text.endswith((":", ".")) else f"{line.text}; " for line in lines)
+    return printable(_without_middle(" ".join(text.split()).strip("; "), MESSAGE_BYTES_MAX))
 
 
 def _read_lines(output: str, state: CheckState) -> Iterator[_Line]:
     """Yield the lines without performance data, the secrets of URLs, and their states, except for a false OK."""
     has_values = False
-    for whole in output.splitlines()[:LINES_MAX]:
+    for number, whole in enumerate(output.splitlines()[:LINES_MAX]):
         line = _PERFORMANCE_DATA.split(whole, maxsplit=1)[0]
-        has_values |= line != whole
+        has_values |= number > 0 and line != whole
         if not line.strip() or (has_values and re.match(_VALUE, line)):  # Performance data may go on in further lines.
             continue
         line = _QUERY.sub(lambda url: f"{url[1]}?{_CUT}" if url[2] else url[1], _CREDENTIALS.sub("", line))
@@ -109,7 +117,7 @@ def _relevant(lines: list[_Line], state: CheckState) -> list[_Line]:
     if any(line.state in FAILING for line in lines):
         lines = [line for line in lines if line.state is not CheckState.OK]
     details = [line.text for line in lines[1:] if line.indent > lines[0].indent]
-    if details and (_TALLY.fullmatch(lines[0].text) or any(lines[0].text in detail for detail in details)):
+    if details and (_TALLY.fullmatch(lines[0].text) or lines[0].text in ("", *details)):
         return lines[1:]
     return lines
 

@@ -10,16 +10,15 @@ import trio
 from gossipd.base.text import format_duration
 from gossipd.config.checks import Check
 from gossipd.core.plug_ins.failures import NO_VERDICT, Failures
-from gossipd.core.plug_ins.output import MESSAGE_LENGTH_MAX, STATES, Message, excerpt, message_of, messages_of
+from gossipd.core.plug_ins.output import STATES, Message, excerpt, messages_of
 from gossipd.daemon.checks.command import DETAIL_LENGTH_MAX, CannotCheck, run_command
 from gossipd.daemon.engine import Engine
 from gossipd.daemon.handlers.launch.launcher import Launcher
 from gossipd.daemon.handlers.launch.plug_in import ERRORS_MARK, NAME_VARIABLE
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, ProcessResult
-from gossipd.daemon.log.throttle import Throttle
 from gossipd.daemon.system.machine_shutdown import pending_shutdown
 from gossipd.daemon.tasks import Tasks
-from gossipd.model.health.checks import ALERTS, CERTIFICATE, CheckReport, CheckState
+from gossipd.model.health.checks import ALERTS, CERTIFICATE, CheckReport, CheckState, words_of
 from gossipd.model.members.shutdowns import ShutdownState
 
 RETRY_MAX_S = 60.0  # A failure is confirmed at this interval, if that of its check is longer.
@@ -64,13 +63,12 @@ class CheckRunner:
 
     async def _repeat(self, check: Check, scope: trio.CancelScope) -> None:
         failures = Failures(self._verdicts.of(check.name))
-        throttle = Throttle()
         retries = 0
         with scope:
             while not self._engine.life.end_requested.is_set():
                 is_replaced = self._is_replaced
                 with self._engine.guard:
-                    await self._run(check, failures, throttle)
+                    await self._run(check, failures)
                 # A plug-in whose words never settle must not run at the short interval for ever.
                 retries = retries + 1 if failures.is_confirming and retries <= check.fall else 0
                 interval_s = _retry_s(check) if retries else check.interval_s
@@ -79,7 +77,7 @@ class CheckRunner:
                 with trio.move_on_after(interval_s - wall_time % interval_s + ROUNDING_S):
                     await is_replaced.wait()
 
-    async def _run(self, check: Check, failures: Failures, throttle: Throttle) -> None:
+    async def _run(self, check: Check, failures: Failures) -> None:
         engine = self._engine
         began_at = engine.clock()
         async with self._turn:
@@ -100,8 +98,8 @@ class CheckRunner:
         ran_at = engine.wall(began_at)
         if state is not CheckState.OK:
             level = logging.INFO if state is report.state else logging.WARNING
-            details = f"output={excerpt(text)!r} errors={errors.rstrip()[-DETAIL_LENGTH_MAX:]!r}"
-            throttle.log(log, level, f"check failed name={check.name} state={state} {details}", state, engine.clock())
+            details = excerpt(text), errors.rstrip()[-DETAIL_LENGTH_MAX:]
+            log.log(level, "check failed name=%s state=%s output=%r errors=%r", check.name, state, *details)
             if engine.life.end_requested.is_set() or pending_shutdown().state is ShutdownState.QUEUED:
                 return  # What the check watches may have been stopped already.
             report = report._replace(last_failure=ran_at, last_failure_text=text)
@@ -125,8 +123,8 @@ def _judge(result: ProcessResult, stdout: str, check: Check) -> tuple[CheckState
     if result.timed_out:
         ending = f"no result within {format_duration(check.timeout_s)}"
     if state is not CheckState.UNKNOWN:
-        return state, messages if messages or result.succeeded else [message_of(state, ending)]
-    text = "; ".join(message.text for message in messages)
+        return state, messages if messages or result.succeeded else [Message(state, ending, words_of(ending))]
+    text = messages[0].text if messages else ""
     if not (has_verdict and text):
         text = f"{ending}: {text}".removesuffix(": ")
-    return state, [Message(state, text[:MESSAGE_LENGTH_MAX], NO_VERDICT)]
+    return state, [Message(state, text, NO_VERDICT)]

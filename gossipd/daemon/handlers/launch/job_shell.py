@@ -23,7 +23,8 @@ from gossipd.base.text import to_bytes
 from gossipd.model.commands.shell import interpreter_of
 
 _WATCHER = r"""
-_job_text=$("$BASH" -nc "$_JOB_SCRIPT" 2>/dev/null && eval "f() { :"$'\n'"$_JOB_SCRIPT"$'\n}' && declare -f f)
+_job_text=$(shopt -s extglob; "$BASH" -O extglob -nc "$_JOB_SCRIPT" 2>/dev/null &&
+    eval "f() { :"$'\n'"$_JOB_SCRIPT"$'\n}' && declare -f f)
 _job_pid=$$ _job_seen= _job_line= _job_command= _job_is_quiet=
 _job_run=$_JOB_SCRIPT${_job_text:+$'\n\nexit'}  # After `eval`, the statuses of the last pipeline would be gone.
 unset _JOB_SCRIPT _JOB_WATCHER

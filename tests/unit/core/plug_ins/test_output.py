@@ -6,7 +6,7 @@ from time import process_time
 
 import pytest
 
-from gossipd.core.plug_ins.output import LINES_MAX, MESSAGE_LENGTH_MAX, excerpt, messages_of
+from gossipd.core.plug_ins.output import LINES_MAX, MESSAGE_BYTES_MAX, excerpt, messages_of
 from gossipd.core.verdicts.table import TEXT_BYTES_MAX
 from gossipd.daemon.handlers.launch.plug_in import STDOUT_BYTES_MAX
 from gossipd.model.health.checks import CheckState
@@ -52,6 +52,8 @@ def read(output, state=CRITICAL):
         ("cpu Critical: 97% used | idle=3.0, user=97.0\n", "cpu Critical: 97% used"),
         # Scripts
         ("CRITICAL - a | x=1\nb\nc | y=2\n'z z'=3 w=4\n", "a; b; c"),
+        ("CRITICAL - a | x=1\nstatus=500 from b", "a; status=500 from b"),
+        ("CRITICAL - disk\n  WARNING - disk is hot", "disk; disk is hot"),
         ("errors=5\n", "errors=5"),
         ("3 CRITICAL updates\nsda OK - cool", "3 CRITICAL updates; sda OK - cool"),
         ("WARNING - a", "a"),
@@ -79,9 +81,19 @@ def test_the_exit_status_decides_and_a_run_that_passes_shows_only_status_lines()
     assert read("token", OK) == read(" \n") == []
 
 
-def test_the_name_of_a_plug_in_is_no_word_so_that_a_failure_from_version_0_5_continues():
-    [named], [bare] = (messages_of(f"{name}CRITICAL: 0 processes", CRITICAL) for name in ("PROCS ", ""))
-    assert named.words == bare.words
+@pytest.mark.parametrize(
+    ("first", "second", "is_news"),
+    [
+        ("CRITICAL - load 9\nnginx", "CRITICAL - load 8\npostgres", False),
+        ("CRITICAL - 1 failed\n  a.service", "CRITICAL - 2 failed\n  a.service\n  b.service", True),
+        ("CRITICAL - SDA: failed", "CRITICAL - SDB: failed", True),
+        ("DB1 CRITICAL - down", "DB2 CRITICAL - down", True),
+        ("/var is full", "/home is full", True),
+    ],
+)
+def test_every_name_is_a_word_except_in_details_of_which_only_the_lines_count(first, second, is_news):
+    [before], [after] = messages_of(first, CRITICAL), messages_of(second, CRITICAL)
+    assert bool(after.words - before.words) == is_news
 
 
 @pytest.mark.parametrize(
@@ -95,6 +107,9 @@ def test_the_name_of_a_plug_in_is_no_word_so_that_a_failure_from_version_0_5_con
         ("('http://[::1]:80/up?key=x&y='z''),", "('http://[::1]:80/up?...''),"),
         ("http://me:pw@host/?to=a@b&key=x#top", "http://host/?...#top"),
         ("http://host/?next=http://other/&key=x", "http://host/?..."),
+        ("/v1/x?key=x", "/v1/x?..."),
+        ('http://h/?filter={"a":1}&key=x', "http://h/?..."),
+        ('{"url":"http://a:80","to":"ops@b"}', '{"url":"http://a:80","to":"ops@b"}'),
         ("amqp://a:pw@one,amqp://b:pw@two", "amqp://one,amqp://two"),
     ],
 )
@@ -102,11 +117,11 @@ def test_a_url_loses_only_its_credentials_and_its_query(url, shown):
     assert read(f"see {url} now") == [(CRITICAL, f"see {shown} now")]
 
 
-def check_disk(state, disks, *, listed=None, limits=(80, 90)):
+def check_disk(state, disks, *, listed=None):
     """Return the messages for disks with these free shares of space and inodes. Each has 5 % of reserved blocks."""
     items = "".join(f" {name} 9MiB ({disks[name][0]}% inode={disks[name][1]});" for name in listed or disks)
     values = [
-        f"{name if ' ' not in name else repr(name)}={int(95 * (100 - free))}B;{limits[0]}00;{limits[1]}00;0;10000"
+        f"{name if ' ' not in name else repr(name)}={int(95 * (100 - free))}B;8000;9000;0;10000"
         for name, (free, _) in disks.items()
     ]
     found = read(f"DISK {state.upper()} - free space:{items}| {' '.join(values)}\n", state)
@@ -119,11 +134,13 @@ HEALTHY = {f"/srv/data{n}": (60, "99%") for n in range(30)} | {"/efi": (21, "-")
 def test_check_disk_names_only_the_full_disks_each_with_its_state():
     assert check_disk(WARNING, HEALTHY | {"/var": (19, "99%")}) == [(WARNING, "/var")]
     disks = HEALTHY | {"/my disk": (19.5, "99%"), "/var": (9, "99%"), "/mail": (50, "2%")}
-    assert check_disk(CRITICAL, disks) == [(WARNING, "/my disk"), (CRITICAL, "/var"), (CRITICAL, "/mail")]
+    assert check_disk(CRITICAL, disks) == [(WARNING, "/my disk"), (CRITICAL, "/var"), (WARNING, "/mail")]
 
 
-def test_check_disk_names_the_fullest_disk_if_no_limit_explains_its_status():
-    assert check_disk(CRITICAL, HEALTHY | {"/mail": (50, "8%")}, limits=(99, 99)) == [(CRITICAL, "/mail")]
+def test_check_disk_names_the_disk_with_the_fewest_inodes_if_space_does_not_explain_its_status():
+    disks = HEALTHY | {"/mail": (50, "30%")}
+    assert check_disk(CRITICAL, disks | {"/": (15, "99%")}) == [(CRITICAL, "/mail"), (WARNING, "/")]
+    assert check_disk(CRITICAL, disks | {"/": (10, "99%")}) == [(CRITICAL, "/")]
 
 
 def test_check_disk_keeps_all_that_it_lists_with_errors_only():
@@ -139,7 +156,8 @@ def test_a_long_message_keeps_its_start_and_its_end():
 
 def test_lines_and_messages_are_limited():
     assert read("\n" * (LINES_MAX - 1) + "a\nb") == [(CRITICAL, "a")]
-    assert read("a" * (MESSAGE_LENGTH_MAX + 1)) == [(CRITICAL, "a" * MESSAGE_LENGTH_MAX)]
+    [(_, text)] = read("a" * MESSAGE_BYTES_MAX + "z")
+    assert (len(text), text[-2:]) == (MESSAGE_BYTES_MAX, "az")
 
 
 @pytest.mark.parametrize("start", ["CRITICAL ", "", "DISK CRITICAL - free space: ", "DISK CRITICAL - free space:|"])

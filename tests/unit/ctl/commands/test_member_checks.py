@@ -64,7 +64,7 @@ def test_a_member_without_checks_gets_advice(ctl, backend):
     assert (code, json.loads(out)) == (3, {"node": "alpha", "checks": []}) and "[[check]]" in err
 
 
-def test_json_has_each_status_line(ctl):
+def test_json_has_each_message(ctl):
     assert json.loads(ctl("checks", "-o", "json")[1])["checks"][1] == {
         "name": "disks",
         "state": "critical",
@@ -73,7 +73,18 @@ def test_json_has_each_status_line(ctl):
         "lines": ["/var 97% full", "/ 99% full"],
         "expires": None,
         "output": "df:\tsecret\n",
+        "last_failure": None,
+        "last_failure_lines": [],
     }
+
+
+def test_a_check_that_passes_again_shows_its_last_failure(ctl, backend):
+    passing = CheckReport("log", CheckState.OK, "", NOW, last_failure=NOW - 120, last_failure_text="ERROR 1")
+    backend.checks["alpha"] = [passing]
+    code, out, _ = ctl("checks")
+    assert (code, out.splitlines()[1].split()) == (0, "log ok 0s ago (failed 2m ago) ERROR 1".split())
+    [check] = json.loads(ctl("checks", "-o", "json")[1])["checks"]
+    assert (check["last_failure"], check["last_failure_lines"]) == ("2027-01-15T07:58:00.000Z", ["ERROR 1"])
 
 
 def test_text_from_a_script_cannot_control_the_terminal(ctl, backend):
@@ -107,6 +118,7 @@ def test_the_metrics_have_each_state_and_only_the_times_that_are_known(ctl):
         ("--check smart", 4, ""),
         ("--check smart --node gamma", 4, ""),
         ("--check new --node gamma --force", 4, ""),
+        ("--check check_load --force", 4, ""),
         ("--check raid", 3, "--force"),
         ("--check smart --node beta", 3, "beta has no check"),
         ("--check disks --node gamma", 3, "did not respond"),

@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from gossipd.config.checks import CHECKS_MAX, Check
+from gossipd.core.alerting import picture
 from gossipd.core.commands import AddSilence
 from gossipd.core.verdicts import gossip as verdict_gossip
 from gossipd.core.verdicts import table
@@ -212,9 +213,10 @@ async def test_a_run_without_a_verdict_has_its_output_in_the_alert(tmp_path, out
         assert await cluster.news() == [f"Trouble: n2: check disks fails: {reason}"]
 
 
-@pytest.mark.parametrize("noisy", sized([1], [1, 12]))
 @in_virtual_time
-async def test_members_with_all_the_failures_that_they_can_have_hide_none_of_others(tmp_path, noisy):
+async def test_members_with_all_the_failures_that_they_can_have_hide_none_of_others(tmp_path, monkeypatch):
+    noisy = sized(1, 3)
+    monkeypatch.setattr(picture, "TOPICS_MAX", 300 * noisy)  # They could fill this.
     async with check_cluster(tmp_path, size=noisy + 3) as cluster:
         for number in range(4, noisy + 4):
             cluster.checks[number] = [Check(f"c{n}", f"plug-in {n}", interval_s=3600.0) for n in range(CHECKS_MAX)]

@@ -117,9 +117,12 @@ async def test_the_text_is_about_the_worst_state_and_the_end_is_the_earliest(own
 @in_virtual_time
 async def test_the_name_of_an_authority_is_made_printable_and_cut():
     certificates, verdicts = started(WEB)
-    certificates.note(WEB, [Validity(0, 90 * DAY_S, "\n" + "é" * 100)], 89 * DAY_S)
+    certificates.note(WEB, [Validity(0, 90 * DAY_S, "\n" + "é" * 200)], 89 * DAY_S)
     [failure] = verdicts.of("certificate:web")
-    assert failure.text == "its chain expires on 1970-04-01 00:00 UTC, with the authority \\x0a" + "é" * 65 + "..."
+    assert (
+        failure.text
+        == "its chain expires on 1970-04-01 00:00 UTC, with the authority \\x0a" + "é" * 115 + "..." + "é" * 50
+    )
 
 
 @pytest.mark.parametrize("restarts", [False, True])

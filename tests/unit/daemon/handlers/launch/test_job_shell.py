@@ -80,6 +80,10 @@ def test_the_output_names_the_first_failed_line_and_the_last_status_counts(tmp_p
     assert (tmp_path / "log").read_text() == ""
 
 
+def test_the_last_pipeline_counts_in_a_script_with_extended_patterns(tmp_path):
+    assert run(*job_command("shopt -s extglob\nls -d /@(tmp)\nfalse | cat"), tmp_path).returncode == 1
+
+
 def test_without_a_home_the_script_runs_all_the_same(tmp_path):
     result = run(*job_command("echo on"), tmp_path / "none")
     assert (result.returncode, result.stdout, result.stderr) == (0, "on\n", "")
