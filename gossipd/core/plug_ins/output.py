@@ -29,6 +29,7 @@ _STATUS_LINE = re.compile(
 )
 _VALUE = r"(?:'[^']+'|[^\s=|']+)=[-\d.U]"
 _PERFORMANCE_DATA = re.compile(rf"\|\s*(?:{_VALUE}.*|$)")
+_COLOR = re.compile(r"\x1b\[[\d;]*m")
 _TALLY = re.compile(r"ok=\d+, warning=\d+, critical=\d+, unknown=\d+")
 # A password may have any character, but a path may have an @ too. A port or a slash shows that the host has begun.
 _CREDENTIALS = re.compile(r"(?<=://)(?:[^\s/:\[\"]*:(?!\d+[/\"])(?:(?!://|\?\w+=)\S)*|[^\s/?\"]*)@")
@@ -67,7 +68,7 @@ def _without_middle(text: str, bytes_max: int) -> str:
 
 def messages_of(output: str, state: CheckState) -> list[Message]:
     """Return the messages of a run whose exit status means `state`. The worst has that state. `UNKNOWN` has one."""
-    groups = _divide(_relevant([*_read_lines(with_full_disks(output, state), state)], state))
+    groups = _divide(_relevant([*_read_lines(with_full_disks(_COLOR.sub("", output), state), state)], state))
     last = 0 if state is CheckState.UNKNOWN else MESSAGES_MAX - 1
     if groups[last:]:
         groups[last:] = [[line for group in groups[last:] for line in group]]

@@ -58,6 +58,7 @@ def read(output, state=CRITICAL):
         ("3 CRITICAL updates\nsda OK - cool", "3 CRITICAL updates; sda OK - cool"),
         ("WARNING - a", "a"),
         ("CRITICAL - a\x1b[2J\tb", "a\\x1b[2J b"),
+        ("\x1b[1;31mCRITICAL\x1b[0m - a", "a"),
         ("CRITICAL", ""),
     ],
 )

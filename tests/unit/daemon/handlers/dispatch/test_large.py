@@ -10,12 +10,14 @@ from hashlib import sha256
 import pytest
 import trio
 
+from gossipd.config.checks import Check
 from gossipd.config.handlers import Handler
 from gossipd.core.commands import Report
 from gossipd.core.events import QueryEvent
 from gossipd.daemon.handlers.dispatch import dispatcher as dispatcher_module
 from gossipd.daemon.handlers.dispatch.dispatcher import BODIES_BYTES_MAX
 from gossipd.daemon.handlers.launch.local_launcher import LocalLauncher
+from gossipd.daemon.handlers.launch.plug_in import NAME_VARIABLE, STDOUT_BYTES_MAX
 from gossipd.daemon.handlers.launch.process import OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, ProcessResult
 from gossipd.daemon.handlers.launch.results import HELD_OUTPUT_BYTES_MAX, KEPT_QUERIES_MAX, KeptResults, Source
 from gossipd.daemon.handlers.service import server as service
@@ -66,6 +68,16 @@ async def test_without_a_token_8_kib_are_kept(machine):
             finish = await launcher.start(Handler((), EVAL), EXEC, b"seq 300000")
             result = await finish(60.0, lambda: None)
             assert (result.output, result.left_out) == (NUMBERS[-OUTPUT_BYTES_MAX:], len(NUMBERS) - OUTPUT_BYTES_MAX)
+
+
+@in_real_time
+async def test_the_service_passes_on_the_start_of_a_long_output_of_a_check(machine):
+    machine.configure('[[check]]\nname = "a"\nrun = "seq 300000; echo e >&2"\n')
+    async with machine.service() as remote:
+        script = Check("a", "seq 300000; echo e >&2").script
+        finish = await remote.start(script, {b"SERF_EVENT": b"check", NAME_VARIABLE: b"a"}, b"")
+        start = NUMBERS[:STDOUT_BYTES_MAX].rpartition(b"\n")[0]
+        assert (await finish(60.0, lambda: None)).output == start + b"\0e\n"
 
 
 @in_real_time
