@@ -47,7 +47,7 @@ name = "db"
 interval = "1s"
 run = '''
 pgrep -x cron && exit 0
-echo 'CRITICAL - cannot log in with {SECRET}' >&2; echo 'tried {SECRET}'; exit 2
+echo 'CRITICAL - cannot log in with {SECRET}' >&2; echo 'pg://app:{SECRET}@db refuses'; exit 2
 '''
 """
 SITE = (
@@ -85,7 +85,7 @@ start repaired 'test -e /root/repaired && exec sleep 99; sleep 0.2; exit 1' -p R
 """
 
 NO_BACKUP = "web2: check backup is critical: no backup for 26 hours"
-NO_CRON = "web2: check cron is critical: 0 processes with command name 'cron'"
+NO_CRON = "web2: check cron is critical: PROCS: 0 processes with command name 'cron'"
 FULL_DISK = r"web1: check disks warns: /root/my\\040data is 91% full"
 FAILED_UNIT = "web2: check units is critical: {}.service has failed"
 OLD_CERTIFICATE = "web3: the certificate of shop needs renewal: it expires on "
@@ -252,7 +252,7 @@ def test_each_failure_has_one_alert_and_one_all_clear_through_a_deploy_and_a_reb
         web2.write(PLUG_IN, CHECK_PROCS, 0o755)
     web2.write("/etc/gossipd/db.toml", LEAKY)
     fleet.follow("Checks of your own", [web2])
-    fleet.expect("Trouble", NO_BACKUP, NO_CRON, "web2: check db is critical")
+    fleet.expect("Trouble", NO_BACKUP, NO_CRON, "web2: check db is critical: pg://db refuses")
     assert SECRET in web2.output("gossipctl checks")
     for shown in at_once(lambda machine: machine.output(ALL_THAT_IS_KNOWN), [web1, web3]):
         assert "no backup" in shown and SECRET not in shown
