@@ -31,8 +31,9 @@ _VALUE = r"(?:'[^']+'|[^\s=|']+)=[-\d.U]"
 _PERFORMANCE_DATA = re.compile(rf"\|\s*(?:{_VALUE}.*|$)")
 _COLOR = re.compile(r"\x1b\[[\d;]*m")
 _TALLY = re.compile(r"ok=\d+, warning=\d+, critical=\d+, unknown=\d+")
-# A password may have any character, but a path may have an @ too. A port or a slash shows that the host has begun.
-_CREDENTIALS = re.compile(r"(?<=://)(?:[^\s/:\[\"]*:(?!\d+[/\"])(?:(?!://|\?\w+=)\S)*|[^\s/?\"]*)@")
+# A password may have any character, but a path may have an @ too. In a link, digits before a slash are a port.
+_NO_LINK_WITH_PORT = r"(?:(?<!http://)(?<!https://)|(?![^\s/:]*:\d+/))"
+_CREDENTIALS = re.compile(rf"(?<=://)(?:{_NO_LINK_WITH_PORT}[^\s/:\[\"]*:(?!\d+\")(?:(?!://|\?\w+=)\S)*|[^\s/?\"]*)@")
 _QUERY = re.compile(r"(/[^\s?]*)(\?[^\s#]*[^\s#\"'),.;:>])?")
 _CUT = "..."
 

@@ -104,6 +104,8 @@ def test_every_name_is_a_word_except_in_details_of_which_only_the_lines_count(fi
         ("https://wiki:8443/units/getty@tty1", "https://wiki:8443/units/getty@tty1"),
         ("https://[::1]/@ops", "https://[::1]/@ops"),
         ("pg://me:p@s/s?x@db/app", "pg://db/app"),
+        ("pg://me:12345/x@db/app", "pg://db/app"),
+        ("redis://cache:6379/0", "redis://cache:6379/0"),
         ("https://token@git/repo", "https://git/repo"),
         ("('http://[::1]:80/up?key=x&y='z''),", "('http://[::1]:80/up?...''),"),
         ("http://me:pw@host/?to=a@b&key=x#top", "http://host/?...#top"),
