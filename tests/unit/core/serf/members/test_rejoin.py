@@ -405,6 +405,18 @@ def test_the_back_off_starts_over_when_this_node_moves_or_finds_company_or_nothi
     assert seed.failures == 0
 
 
+@pytest.mark.parametrize("earlier", [[], [A]], ids=["after an empty offer", "beside a dead address"])
+def test_a_new_address_gets_its_whole_delay_although_an_attempt_is_due_sooner(earlier):
+    bench = SerfBench()
+    rejoiner, source = bench.serf.members.rejoiner, AddressSource("discovered", pinged=False)
+    rejoiner.offer(source, earlier, bench.now, bench.out, delay_s=1.0)
+    assert attempts_within(bench, 0.9) == []
+    rejoiner.offer(source, [*earlier, B], bench.now, bench.out, delay_s=1.0)
+    assert {*attempts_within(bench, 0.99)} == {*earlier}
+    rejoiner.offer(source, [*earlier, B], bench.now, bench.out, delay_s=5.0)  # A repeated offer postpones nothing.
+    assert B in attempts_within(bench, 1.5)
+
+
 def test_offering_addresses_again_keeps_their_history_and_the_time_of_the_next_ping():
     bench, seed, other = SerfBench(), AddressSource("joined seed=x"), AddressSource("discovered")
     started = bench.now
