@@ -6,6 +6,7 @@ import os
 
 SYSTEM_SOCKET = "/run/gossipd/rpc.sock"
 """The RPC socket of the packaged service."""
+SERVICE_SETTINGS = "/etc/gossipd"  # the settings directory of the packaged service, as in systemd/gossipd.service
 SERVICE_USER = "_gossipd"
 """The user that runs the packaged service. It must match systemd/gossipd.service."""
 RUNTIME_DIRS = "/run/user"

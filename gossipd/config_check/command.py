@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pwd import getpwnam
 
-from gossipd.base.paths import SERVICE_USER
+from gossipd.base.paths import SERVICE_SETTINGS, SERVICE_USER
 from gossipd.config.flags import Arguments
 from gossipd.config.handlers import Handler
 from gossipd.config.keyring import credential_key
@@ -16,7 +16,7 @@ from gossipd.config.loader import config_files, load
 from gossipd.config_check.signers import SignersCheck
 from gossipd.config_check.templates import HandlerTemplates
 from gossipd.daemon.settings.validation import resolve_permissions
-from gossipd.daemon.settings.warnings import SERVICE_SETTINGS, is_service_user, needs_warnings, read_settings
+from gossipd.daemon.settings.warnings import is_service_user, needs_warnings, read_settings
 from gossipd.daemon.system.sandbox import PRIVILEGED_PORTS, lowest_port, port_warnings, sandbox_warnings
 from gossipd.errors import ConfigError
 

@@ -23,6 +23,7 @@ class QuerySummary:
         self.acked: list[str] = []
         self.answered: list[str] = []  # sent a response
         self.done: list[str] = []  # succeeded without a response that fits a packet
+        self.differs: list[str] = []  # succeeded, and has found a difference in a comparison
         self.failed: list[str] = []
         self.no_result: list[str] = []  # its handlers were still running at the end, or its machine went down
         self.no_handler: list[str] = []
@@ -63,6 +64,12 @@ class QuerySummary:
         else:
             self.no_ack = (self.no_ack or []) + [name for name in expected if name not in assigned]
 
+    def set_differing(self, names: set[str]) -> None:
+        """Move these members from the successes to `differs`."""
+        self.differs = [name for name in self.answered + self.done if name in names]
+        self.answered = [name for name in self.answered if name not in names]
+        self.done = [name for name in self.done if name not in names]
+
     def add_not_alive(self, targets: Targets, *, is_signed: bool = False, is_rolling: bool = False) -> None:
         """Record the targets that were not alive when the query started, except those that responded after all."""
         reached = {*self.acked, *self.answered, *self.done, *self.failed, *self.no_result}
@@ -86,4 +93,4 @@ class QuerySummary:
     def has_live_members(self) -> bool:
         """Return True if any list other than `not_alive` has a member."""
         groups = (self.acked, self.answered, self.done, self.failed, self.no_result, self.no_handler, self.unknown)
-        return any(groups) or bool(self.unsupported or self.no_ack or self.not_asked)
+        return any(groups) or bool(self.differs or self.unsupported or self.no_ack or self.not_asked)

@@ -124,6 +124,15 @@ def select_key(name: str, observer: Observer) -> SigningKey:
     return key._replace(may_use_agent=key.may_use_agent and agent.responds, agent_keys=tuple(agent.keys))
 
 
+def offered_identities(key: SigningKey) -> list[bytes]:
+    """Return the key and certificates that a signature will offer, in their order. Raises UnusableKey."""
+    first = key.selected_identity or _public_key_of(key.name)
+    if not first:
+        raise UnusableKey(f"{key.name}.pub is missing; create it with ssh-keygen -y")
+    plain = plain_key(first)
+    return [identity for identity in dict.fromkeys([first, plain, *key.certificates]) if plain_key(identity) == plain]
+
+
 def _default_key(agent: Agent) -> SigningKey:
     if agent.keys and not agent.keys[0].certificate:
         return SigningKey("the first key of the ssh-agent", agent.keys[0].line)

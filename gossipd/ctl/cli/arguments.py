@@ -21,7 +21,7 @@ DURATION_MAX_S = 1e9  # about 31 years; longer durations overflow the system's t
 IMPLAUSIBLE_S = 86_400.0
 
 # These commands send the signed query exec.
-EXEC_COMMANDS = ("exec", "copy", "running", "cancel")
+EXEC_COMMANDS = ("exec", "copy", "apply", "running", "cancel")
 # Commands that do harm if they select the wrong members. Their filters are checked more strictly.
 STRICT_FILTER_COMMANDS = ("query", "render", *EXEC_COMMANDS)
 

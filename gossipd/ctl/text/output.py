@@ -25,6 +25,7 @@ class Exit:
     PARTIAL = 4
     TIMEOUT = 5
     UNREACHABLE = 6
+    DIFFERENT = 7
     INTERRUPTED = 130  # 128 + SIGINT, as in shells
 
 

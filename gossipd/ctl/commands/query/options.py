@@ -30,7 +30,7 @@ class QueryOptions:
         self.requires_handler = self.is_exec or arguments.flag("require_handler")
         self.ack = not arguments.flag("no_ack")
         self.tags = _read_filters(arguments)
-        self.is_diff = arguments.flag("diff")
+        self.is_diff = arguments.flag("diff") or (arguments.name == "apply" and arguments.flag("dry_run"))
         self.is_dry_run = arguments.flag("dry_run") and not self.is_diff
         plan = _read_plan(arguments, self.requires_handler)
         self.plan = None if self.is_diff else plan  # a comparison changes nothing, so it needs no batches or pauses

@@ -176,12 +176,12 @@ def _exit_status(options: QueryOptions, summary: QuerySummary, filter_error: str
         return Exit.PARTIAL
     if summary.unknown and (options.plan or options.requires_handler or options.is_signed):
         return Exit.PARTIAL
-    has_run = summary.answered or summary.done or summary.unknown
+    has_run = summary.answered or summary.done or summary.differs or summary.unknown
     if options.is_exec and not has_run:
         return Exit.NO_MATCH
     if summary.no_handler and options.requires_handler:
         return Exit.PARTIAL
     if has_run:
-        return Exit.OK
+        return Exit.DIFFERENT if summary.differs else Exit.OK
     warn("no member has a handler for this query")
     return Exit.NO_MATCH

@@ -26,6 +26,7 @@ class View(Receiver):
     can_finish_early = True  # whether the members that are not back may follow the summary, in a row of their own
 
     def __init__(self) -> None:
+        self.more_keys: dict[str, object] = {}  # what a command adds to the summary in JSON
         self._incomplete: dict[str, list[str]] = {}  # the members whose output is incomplete, by the reason
 
     def expect(self, targets: Targets) -> None:

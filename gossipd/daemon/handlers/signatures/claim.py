@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import NamedTuple
 
-from gossipd.config.handlers import Handler
-from gossipd.core.event_filters import QUERY, matches_kind_and_name
 from gossipd.daemon.handlers.launch.user import HandlerError
 from gossipd.model.commands.handlers import REFUSAL_PREFIX
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:  # `gossipctl apply` sends this module to members, without the core
+    from gossipd.config.handlers import Handler
 
 REVOKED_SUFFIX = ".revoked"  # The path of a signers file and this suffix give the path of its revocation list.
 REFUSAL_LOG_INTERVAL_S = 10.0  # Any member can cause refusals, so those of one script are logged at most this often.
@@ -42,19 +44,3 @@ class CannotVerify(Refused):
 def missing_signature() -> Refused:
     """Return the refusal of a query that has no signature."""
     return Refused("this handler needs a signature; use gossipctl exec, or gossipctl query --sign")
-
-
-def signed_counterparts(handlers: Iterable[Handler], handler: Handler, query_name: str) -> list[Handler]:
-    """Return those of `handlers` that have `signers`, and run the same script as the same user for this query.
-
-    If there are any, the script needs a signature for the query, whatever `handler` says. NUL characters in the name
-    are ignored, because the script does not see them.
-    """
-    name = query_name.replace("\0", "")
-    return [
-        other
-        for other in handlers
-        if other.signers
-        and (other.script, other.user) == (handler.script, handler.user)
-        and matches_kind_and_name(other.filters, QUERY, name)
-    ]

@@ -39,7 +39,8 @@ class JsonLinesView(View):
         self._progress.print(_insert_payload(json_line(_record(arrival)), arrival.answer.payload))
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        write_pieces([json_line({"type": "done", **_summary_record(summary), "duration_ms": duration_ms})])
+        outcome = {**_summary_record(summary), **self.more_keys, "duration_ms": duration_ms}
+        write_pieces([json_line({"type": "done", **outcome})])
 
 
 class JsonView(View):
@@ -65,7 +66,7 @@ class JsonView(View):
             )
 
     def finish(self, summary: QuerySummary, duration_ms: float) -> None:
-        write_pieces(self._document({**_summary_record(summary), "duration_ms": duration_ms}))
+        write_pieces(self._document({**_summary_record(summary), **self.more_keys, "duration_ms": duration_ms}))
 
     def _document(self, outcome: dict[str, object]) -> Iterator[str]:
         """Yield the text that `json_text` would return for the whole document."""

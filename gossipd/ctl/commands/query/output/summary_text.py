@@ -21,7 +21,7 @@ LABEL_WIDTH_MIN = 8  # the minimum width of the first column
 RANGES_LABEL_WIDTH = len("unsupported")  # the width of that column if the names are folded
 ROW_LINES_MAX = 3  # on a terminal, how many lines the names of one row may fill
 SUCCESSES = ("acked", "answered", "done", "ok")  # the rows that a terminal only counts
-LISTED_IN_FULL = ("failed", "no result", "no ack", "no reply", "not back", "incomplete")
+LISTED_IN_FULL = ("differs", "failed", "no result", "no ack", "no reply", "not back", "incomplete")
 ALL_NAMES = "-o json has all names"
 # What follows "and 12 more" in the other rows, instead of ALL_NAMES. The command that resumes a run has the not asked.
 REMARKS = {"not alive": "; see gossipctl members", "not asked": ""}
@@ -52,6 +52,7 @@ def _other_rows(summary: QuerySummary, acks_requested: bool) -> tuple[tuple[str,
     """Return the label and the names of each row whose members are not known to have succeeded."""
     not_asked = set(summary.not_asked)
     return (
+        ("differs", summary.differs),
         ("failed", summary.failed),
         ("no result", summary.no_result),
         ("no handler", summary.no_handler),
