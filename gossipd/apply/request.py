@@ -42,7 +42,7 @@ def needed_files(settings: Iterable[Tables], root: str, *, searches_scripts: boo
         with suppress(TypeError, AttributeError):  # `gossipd --check` explains a value of the wrong type.
             readers.setdefault(Path(tables.get("encryption", {}).get("keyring_file", "")), set()).add("")
             for table in (one for name in ("handler", "job", "check", "service") for one in tables.get(name, [])):
-                paths = [needs] if isinstance(needs := table.get("needs", []), str) else [*needs]
+                paths = [*table.get("needs", [])]
                 if searches_scripts and "gossipctl render" not in table.get("run", ""):
                     paths += re.findall(rf"{re.escape(root)}/[\w./@+-]+", table.get("run", ""))
                 for path in paths:

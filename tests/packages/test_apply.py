@@ -1,4 +1,4 @@
-"""docs/settings.md on booted machines, and what `gossipctl apply` does with the packaged service's users and sandbox."""
+"""docs/settings.md on booted machines, and what `gossipctl apply` does with the users of the packaged service."""
 
 from __future__ import annotations
 
