@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+from gossipd.apply.directory import RECORDS
 from gossipd.apply.request import Request, Tables
 from gossipd.base.memory_file import memory_file
 from gossipd.daemon.handlers.signatures.certificates import certified_signers
@@ -30,9 +31,14 @@ def loss_of_access(request: Request, before: list[Tables], after: list[Tables], 
 
     for identity in request.identities:
         if used := [*ways_in(before, request.root, identity)]:
-            is_open = any(way in used for way in ways_in(after, staged, identity))
+            ways = [*ways_in(after, staged, identity)]
+            if any(handler not in [known for known, _ in used] for handler, _ in ways):
+                return "the handler for exec must stay as it is, and be the only one that accepts your key"
+            is_open = any(way in used for way in ways)
             break
-    else:  # The files have been edited since the daemon loaded them.
+    else:  # The files have been edited since the daemon loaded them, or are not the daemon's.
+        if not RECORDS.exists():
+            return f"{request.root} has no handler for exec that accepts your key; is it the settings directory?"
         is_open = any(any(ways_in(after, staged, identity)) for identity in request.identities)
     if not is_open:
         return "you could be locked out; the handler for exec must stay as it is, and accept the key that you sign with"

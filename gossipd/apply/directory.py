@@ -6,14 +6,16 @@ import os
 import shutil
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import takewhile
 from pathlib import Path
 from stat import S_IMODE
 from typing import NamedTuple
 
 from gossipd.apply.request import NotApplied, is_settings_file
 from gossipd.files.permissions import FilePermissions
-from gossipd.files.writer import PRIVATE_MODE, create_file, permissions_of
+from gossipd.files.writer import PRIVATE_MODE, create_file, permissions_of, sync_directory
 
+RECORDS = Path(".applied")  # For each applied directory, this lists its files. No others are ever removed.
 STAGE = Path(".staging")
 SWAP = Path(".applying")  # This has the new and the old files. It remains only after a crash.
 
@@ -80,11 +82,16 @@ def swap_in(version: str, paths: Iterable[tuple[int, Path]]) -> None:
             source.replace(path)
         elif path.exists():
             path.unlink()
-            with suppress(OSError):
-                os.removedirs(path.parent)
-    for directory in filter(Path.is_dir, directories):
-        os.fsync(descriptor := os.open(directory, os.O_RDONLY))
-        os.close(descriptor)
+            with suppress(OSError):  # An empty directory goes too, unless its permissions could not be recreated.
+                for parent in takewhile(_is_ordinary, path.parents[:-1]):
+                    parent.rmdir()
+    for directory in directories:
+        sync_directory(str(directory))
+
+
+def _is_ordinary(directory: Path) -> bool:
+    status = directory.stat()
+    return (S_IMODE(status.st_mode), status.st_uid) == (0o755, os.geteuid())
 
 
 def _write(path: Path, file: File, predecessor: Path, sync: bool) -> None:

@@ -1,8 +1,8 @@
 """The program that `gossipctl apply` sends to each member, with the modules that it imports.
 
 It builds the future settings directory in a stage, checks it there, and then changes the real one by renames alone.
-RECORDS lists the files that each applied directory has supplied, and no others are ever removed. A record is replaced
-after its files, and the daemon reloads even if no file has changed, so a second run completes an interrupted one.
+The record of a directory is replaced after its files, and the daemon reloads even if no file has changed, so a second
+run completes an interrupted one.
 """
 
 from __future__ import annotations
@@ -24,12 +24,11 @@ from pathlib import Path
 from stat import S_IROTH, S_IXOTH, S_IXUSR
 
 from gossipd.apply.access import loss_of_access
-from gossipd.apply.directory import STAGE, SWAP, Changes, File, prepare_swap, read, stage, swap_in
+from gossipd.apply.directory import RECORDS, STAGE, SWAP, Changes, File, prepare_swap, read, stage, swap_in
 from gossipd.apply.request import DIFFERS, NotApplied, Request, Tables, is_settings_file, needed_files
 from gossipd.base.paths import SERVICE_USER
 
 LOCK_WAIT_S = 30
-RECORDS = Path(".applied")
 _STOPS = (signal.SIGTERM, signal.SIGHUP, signal.SIGINT)
 
 
@@ -61,7 +60,7 @@ def apply(request: Request) -> list[str]:
     if recorded and sent and recorded.isdisjoint(sent):
         raise NotApplied(
             f"the last {request.name}/ had none of these files, so it may have been another directory; "
-            "rename this one, or first remove the old files by applying an empty directory of that name"
+            f"if so, rename this one, and otherwise keep an empty {min(recorded)} in it for one apply"
         )
     removed = dict.fromkeys(recorded.difference(sent, *owners.values()))
     before, after = _read_settings({}), _read_settings(dict.fromkeys(removed, b"") | sent)
@@ -71,7 +70,10 @@ def apply(request: Request) -> list[str]:
     changes = {path: wanted[path] for path in sorted(wanted) if wanted[path] != read(path)}
     for name, paths in owners.items():
         if shared := paths.intersection(changes):
-            raise NotApplied(f"{min(shared)} also comes from {name}/; keep it in only one directory")
+            raise NotApplied(f"{min(shared)} also comes from {name}/; first apply {name}/ without it, even if empty")
+    for path in sorted(readers.keys() & set().union(*owners.values()) - wanted.keys()):
+        if (old := read(path)) and old.mode != (new := _as_installed(path, old.content, old.mode, readers)).mode:
+            changes[path] = new  # These settings show that the file of another directory may have a secret.
     report = [line for path, new in changes.items() for line in _describe(request, path, new, path in readers)]
     report += _check(request, changes, before, after)
     if local := set(Path().glob("[!.]*.toml")).difference(wanted, *owners.values(), [Path("gossipd.toml")]):
@@ -165,7 +167,7 @@ def _install(changes: Changes) -> list[str]:
         except OSError as error:
             status, lines = 1, [str(error)]
         if not status:
-            return lines
+            return [line if line.startswith("warning:") else f"reload: {line}" for line in lines]
         try:
             swap_in("old", reversed([*enumerate(changes)]))
         except OSError as error:

@@ -13,7 +13,7 @@ import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
-from gossipd.files.links import ForeignLink, Location, belongs_to_root, locate
+from gossipd.files.links import ForeignLink, belongs_to_root, locate
 from gossipd.files.permissions import FilePermissions
 
 PRIVATE_MODE = 0o600
@@ -115,7 +115,7 @@ def rename_file(source: str, path: str, *, sync: bool = True) -> None:
         directory = location.directory
         os.replace(os.path.basename(source), location.name, src_dir_fd=directory, dst_dir_fd=directory)
         if sync:
-            _sync_directory(location)
+            sync_directory(".", directory)
 
 
 def move_file(source: str, path: str, *, in_place: bool = False, mode: int | None = None) -> None:
@@ -136,7 +136,7 @@ def remove_file(path: str) -> None:
     with suppress(FileNotFoundError), locate(path, follow=False) as location:
         if location.status():  # On a read-only file system, even removing a missing file fails.
             os.unlink(location.name, dir_fd=location.directory)
-            _sync_directory(location)
+            sync_directory(".", location.directory)
 
 
 def read_if_exists(path: str) -> bytes | None:
@@ -253,10 +253,10 @@ def _removed_on_error(path: str) -> Iterator[None]:
         raise
 
 
-def _sync_directory(location: Location) -> None:
+def sync_directory(path: str, dir_fd: int | None = None) -> None:
     """Flush a directory. Errors are ignored: the change has taken effect, and some file systems cannot do this."""
     with suppress(OSError):
-        descriptor = os.open(".", os.O_RDONLY, dir_fd=location.directory)
+        descriptor = os.open(path, os.O_RDONLY, dir_fd=dir_fd)
         try:
             os.fsync(descriptor)
         finally:

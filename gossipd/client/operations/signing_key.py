@@ -128,7 +128,7 @@ def offered_identities(key: SigningKey) -> list[bytes]:
     """Return the key and certificates that a signature will offer, in their order. Raises UnusableKey."""
     first = key.selected_identity or _public_key_of(key.name)
     if not first:
-        raise UnusableKey(f"{key.name}.pub is missing; create it with ssh-keygen -y")
+        raise UnusableKey(f"{key.name} has no .pub file beside it; create one with ssh-keygen -y")
     plain = plain_key(first)
     return [identity for identity in dict.fromkeys([first, plain, *key.certificates]) if plain_key(identity) == plain]
 

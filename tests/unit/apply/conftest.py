@@ -43,7 +43,7 @@ class Member:
         if is_reload and self.reload_error:
             return 1, [self.reload_error]
         self.loaded += [[check.name for check in config.checks]] if is_reload else []
-        return 0, []
+        return 0, []  # The output of a real reload is in tests/packages/test_apply.py.
 
     def apply(self, files, name="common", keys=("one",), dry_run=False, diff=False) -> list[str]:
         """Apply a directory with these files, and return the report."""

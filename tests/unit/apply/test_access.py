@@ -76,9 +76,21 @@ def test_the_handler_may_move_and_change_its_timeout_but_nothing_else(member):
     handler = member.exec_toml
     member.apply({"exec.toml": handler, "kept": ""})
     for text in ("", handler + 'user = "nobody"', handler.replace('"sh"', '"true"'), handler.replace("exec", "run", 1)):
-        assert member.refuses({"exec.toml": text, "kept": ""}).startswith(LOCKED_OUT), text
+        assert "must stay as it is" in member.refuses({"exec.toml": text, "kept": ""}), text
     moved = {"moved.toml": f'# Commands\n{handler}timeout = "1h"', "kept": ""}
     assert member.apply(moved) == ["remove exec.toml", "create moved.toml"]
+
+
+def test_a_second_handler_may_serve_only_other_keys(member):
+    second = member.exec_toml.replace('"sh"', '"bash"')
+    for text in (second, second.partition("signers =")[0]):
+        assert "the only one" in member.refuses({"second.toml": text})
+    assert member.apply({"second.toml": second.replace("/signers", "/others"), "others": member.line("two")})
+
+
+def test_a_destination_that_the_daemon_does_not_read_is_refused(member):
+    (member.root / "exec.toml").unlink()
+    assert "is it the settings directory?" in member.refuses({"exec.toml": member.exec_toml})
 
 
 def test_the_name_and_the_encryption_stay(member):

@@ -71,7 +71,7 @@ def test_an_apply_repairs_a_file_that_was_broken_by_hand(member):
 
 def test_a_directory_of_the_same_name_cannot_remove_all_files_of_another(member):
     member.apply({"a": "", "b": ""}, name="etc")
-    assert "had none of these files" in member.refuses({"c": ""}, name="etc")
+    assert "keep an empty a in it" in member.refuses({"c": ""}, name="etc")
     assert member.apply({"c": ""}, name="other") == ["create c"]
     assert member.apply({"b": "", "d": ""}, name="etc") == ["remove a", "create d"]
     assert member.apply({}, name="etc") == ["remove b", "remove d"]

@@ -35,6 +35,7 @@ def with_root(member, files):
         {"id": "-----BEGIN OPENSSH PRIVATE KEY-----\nsesame"},
         {"a": ("sesame", 0o600)},
         {WEBHOOK_FILE: "https://sesame"},
+        {WEBHOOK_FILE: ("https://sesame", 0o777)},
         {"d/token": "sesame", "a.toml": HANDLER + 'needs = ["curl", "ROOT/d/token"]'},
     ],
 )
@@ -88,6 +89,18 @@ def test_a_private_directory_on_either_side_protects_its_files(member):
     assert "sesame" not in str(member.apply({"d/a": "sesame"}, diff=True))
     (member.source / "d").chmod(0o700)
     assert read_directory(member.source, "/etc/gossipd", allows_private=True) == {"d/a": (b"sesame", 0o640)}
+    for name in ("d/a", "d/b"):
+        member.apply({name: "sesame", "kept": ""})
+    assert member.mode("d") == 0o700
+
+
+def test_a_file_is_closed_as_soon_as_another_directory_needs_it(member):
+    common = {"a": "sesame", "b": ""}
+    member.apply(common)
+    role = with_root(member, {"a.toml": HANDLER + 'needs = ["ROOT/a"]'})
+    assert member.apply(role, name="role") == ["create a.toml", "chmod a"]
+    assert (member.mode("a") & 0o004, member.mode("b")) == (0, 0o644)
+    assert member.apply(common, dry_run=True) == member.apply(role, name="role", dry_run=True) == ["up to date"]
 
 
 @pytest.mark.parametrize("edited", [TOKEN, TOKEN + "[[broken", LABELS.format("basicAuth.users")])

@@ -9,7 +9,7 @@ from stat import S_IXOTH, S_IXUSR
 
 from gossipd.apply.request import Tables, is_settings_file, needed_files
 from gossipd.config.loader import JSON_SUFFIX, TOML_SUFFIX, read_source
-from gossipd.config.schema import SETTINGS, secret_keys
+from gossipd.config.schema import SETTINGS, TABLES, secret_keys
 from gossipd.ctl.cli.arguments import UsageError
 from gossipd.ctl.commands.copy import private_cause, reject_private
 from gossipd.errors import ConfigError
@@ -22,7 +22,7 @@ WEBHOOK_FILE = "webhook.url"  # The shipped recipe needs it, and may be in anoth
 SECRET_PATTERN = "|".join(
     [*PRIVATE_KEY_PATTERNS, rf"""\b({"|".join(secret_keys())})["']?\s*=\s*["']""", r"(?i:auth\.(users|basic|digest))"]
 ).encode()
-_SKIPPED = re.compile(r"^[.#]|~$|\.(bak|orig|rej|swp|dpkg-\w+|rpm\w+)$|^__pycache__$")
+_SKIPPED = re.compile(r"^[.#]|~$|\.(bak|old|orig|rej|save|swp|dpkg-\w+|rpm\w+)$|^__pycache__$")
 
 
 def read_directory(directory: Path, root: str, allows_private: bool) -> dict[str, tuple[bytes, int]]:
@@ -37,13 +37,16 @@ def read_directory(directory: Path, root: str, allows_private: bool) -> dict[str
     if directory / "gossipd.toml" in contents:
         raise UsageError(f"apply: {directory}/gossipd.toml would replace the file of the package; rename it")
     settings = {path: _read_tables(path, is_settings_file(path.relative_to(directory))) for path in contents}
+    unread = [path for path, tables in settings.items() if path.parent != directory and tables.keys() & TABLES]
+    if unread and not any(is_settings_file(path.relative_to(directory)) for path in contents):
+        raise UsageError(f"apply: members read no settings in subdirectories; apply {unread[0].parent} itself")
     needed = needed_files(settings.values(), root, searches_scripts=False)
     files = {}
     for path, content in contents.items():
         name = path.relative_to(directory)
         mode = path.stat().st_mode
         cause = private_cause(content, mode) or _secret_in(settings[path])
-        if (name in needed or name.name == WEBHOOK_FILE) and not mode & S_IXUSR:
+        if name.name == WEBHOOK_FILE or (name in needed and not mode & S_IXUSR):
             cause = "may hold a secret, as data that a handler or the daemon needs"
         if not all((directory / parent).stat().st_mode & S_IXOTH for parent in name.parents[:-1]):
             cause = "is in a private directory"

@@ -31,6 +31,14 @@ def test_backups_and_hidden_files_are_skipped_and_a_link_counts_as_its_file(tmp_
 
 
 @pytest.mark.parametrize(
+    "files", [{"d/a.toml": "[[job]]", "a.toml": ""}, {"d/other.toml": "[tool]"}, {"d/a": "[[job]]"}]
+)
+def test_other_files_may_be_in_a_subdirectory(tmp_path, files):
+    put(tmp_path, files)
+    assert read_directory(tmp_path, "/etc/gossipd", allows_private=False).keys() == files.keys()
+
+
+@pytest.mark.parametrize(
     ("create", "words", "message"),
     [
         (lambda: os.symlink("missing", "d/a"), ["d"], "d/a is neither a file"),
@@ -39,6 +47,7 @@ def test_backups_and_hidden_files_are_skipped_and_a_link_counts_as_its_file(tmp_
         ({"gossipd.toml": ""}, ["d"], "the file of the package"),
         ({"a\nb": ""}, ["d"], "invisible character"),
         ({"a.toml": '[api]\ntoken = "sesame\n'}, ["d"], "d/a.toml:2"),
+        ({"README.md": "", "web/a.toml": "[[job]]"}, ["d"], "apply d/web itself"),
         ({"a": ""}, ["d/a"], "cannot read d/a: Not a directory"),
         ({}, ["missing"], "cannot read missing"),
         ({}, [""], "must have a name"),
