@@ -12,6 +12,7 @@ from gossipd.apply.directory import RECORDS
 from gossipd.apply.request import Request, Tables
 from gossipd.base.memory_file import memory_file
 from gossipd.daemon.handlers.signatures.certificates import certified_signers
+from gossipd.daemon.handlers.signatures.claim import SSH_KEYGEN
 from gossipd.daemon.handlers.signatures.revocations import read_revocations, revocations_path
 from gossipd.daemon.handlers.signatures.signers_file import read_signers
 from gossipd.errors import GossipdError
@@ -64,10 +65,10 @@ def _accepting_lines(path: str, identity: bytes) -> list[str]:
 
 def _is_revoked(path: str, identity: bytes) -> bool:
     """Raises ConfigError for a list that cannot be used."""
-    revocations = read_revocations(path, "ssh-keygen")
+    revocations = read_revocations(path, SSH_KEYGEN)
     if revocations.startswith(b"SSHKRL"):
         with memory_file(format_key(identity).encode()) as key:
-            argv = ["ssh-keygen", "-Q", "-f", path, "/dev/stdin"]
+            argv = [SSH_KEYGEN, "-Q", "-f", path, "/dev/stdin"]
             return subprocess.run(argv, stdin=key, capture_output=True).returncode != 0
     certificate = parse_certificate(identity)
     keys = [certificate.key, certificate.authority] if certificate else [identity]

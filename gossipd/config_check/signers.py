@@ -9,10 +9,9 @@ from collections.abc import Callable, Iterable, Iterator
 from gossipd.config.handlers import Handler
 from gossipd.daemon.handlers.launch.user import ROOT_UID
 from gossipd.daemon.handlers.service.lookup import verify_owner
-from gossipd.daemon.handlers.signatures.claim import CannotVerify
+from gossipd.daemon.handlers.signatures.claim import CannotVerify, find_ssh_keygen
 from gossipd.daemon.handlers.signatures.revocations import read_revocations, revocations_path
 from gossipd.daemon.handlers.signatures.signers_file import TWO_KEYS, read_signers
-from gossipd.daemon.handlers.signatures.verifier import find_ssh_keygen
 from gossipd.errors import ConfigError
 
 IGNORED_LINES_SHOWN_MAX = 5

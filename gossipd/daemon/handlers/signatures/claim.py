@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Mapping
 from typing import NamedTuple
 
@@ -12,6 +13,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:  # `gossipctl apply` sends this module to members, without the core
     from gossipd.config.handlers import Handler
 
+SSH_KEYGEN = "ssh-keygen"
 REVOKED_SUFFIX = ".revoked"  # The path of a signers file and this suffix give the path of its revocation list.
 REFUSAL_LOG_INTERVAL_S = 10.0  # Any member can cause refusals, so those of one script are logged at most this often.
 
@@ -39,6 +41,13 @@ class Refused(HandlerError):
 
 class CannotVerify(Refused):
     """This machine is set up in a way that refuses valid signatures too."""
+
+
+def find_ssh_keygen() -> str:
+    """Return the path of ssh-keygen. Raises CannotVerify if it is not installed."""
+    if path := shutil.which(SSH_KEYGEN):
+        return path
+    raise CannotVerify(f"{SSH_KEYGEN} is not installed; install the package openssh-client")
 
 
 def missing_signature() -> Refused:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import logging
 import re
-import shutil
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -28,7 +27,14 @@ from gossipd.daemon.handlers.launch.environment import RPC_VARIABLE, SIGNER_VARI
 from gossipd.daemon.handlers.launch.log_text import abbreviate
 from gossipd.daemon.handlers.service.lookup import verify_owner
 from gossipd.daemon.handlers.signatures.certificates import certified_signers
-from gossipd.daemon.handlers.signatures.claim import CannotVerify, Claim, Refused, missing_signature
+from gossipd.daemon.handlers.signatures.claim import (
+    SSH_KEYGEN,
+    CannotVerify,
+    Claim,
+    Refused,
+    find_ssh_keygen,
+    missing_signature,
+)
 from gossipd.daemon.handlers.signatures.expiry_and_scope import verify_statement
 from gossipd.daemon.handlers.signatures.revocations import read_revocations, revocations_path
 from gossipd.daemon.handlers.signatures.signers_file import Signer, SignersFile, read_signers
@@ -46,7 +52,6 @@ from gossipd.model.signatures.statement import NAMESPACE, quoted, run_id_of, spl
 VERIFY_TIMEOUT_S = 10.0  # This limits the verification of one query, including its work on the disk.
 REASONS_MAX = 3  # A refusal gives the reasons for this many identities.
 LOGGED_CHARACTERS_MAX = 200  # The log has this much of a query's name, and of an error of ssh-keygen.
-SSH_KEYGEN = "ssh-keygen"
 
 _FIDO_PREFIX = "sk-"
 _USER_PRESENT = 0x01
@@ -216,13 +221,6 @@ class Verifier:
             is_taken = has_started
         if is_taken:
             raise Refused(f"the signature counts for the handler with {other.signers}; --key selects a certificate")
-
-
-def find_ssh_keygen() -> str:
-    """Return the path of ssh-keygen. Raises CannotVerify if it is not installed."""
-    if path := shutil.which(SSH_KEYGEN):
-        return path
-    raise CannotVerify(f"{SSH_KEYGEN} is not installed; install the package openssh-client")
 
 
 def _with_other_signers(handler: Handler, query_name: str, claim: Claim) -> list[Handler]:

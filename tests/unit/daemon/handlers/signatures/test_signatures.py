@@ -395,7 +395,7 @@ async def test_an_ssh_keygen_that_does_not_confirm_the_signature_accepts_nothing
     fake = machine.directory / "ssh-keygen"
     fake.write_text(f"#!/bin/sh\n{program}\n")
     fake.chmod(0o755)
-    monkeypatch.setattr(verifier, "SSH_KEYGEN", str(fake))
+    monkeypatch.setattr(verifier, "find_ssh_keygen", lambda: str(fake))
     if "sleep" in program:
         monkeypatch.setattr(verifier, "VERIFY_TIMEOUT_S", 0.3)
     async with machine.daemon(False) as daemon:
