@@ -70,7 +70,8 @@ def payload_of(request: applying.Request) -> bytes:
     if buffer.tell() > INPUT_BYTES_MAX:  # Random bytes grow a little.
         raise UsageError(f"apply: {request.name} needs more than {INPUT_BYTES_MAX} bytes, which is the limit")
     title = ["apply", *(["--dry-run"] if request.is_dry_run else []), request.name, request.root]  # for the history
-    return compose_payload(to_bytes(f"python3 -ISXutf8 /dev/stdin {shlex.join(title)}"), buffer.getvalue())
+    # On a host with many members, the checks would otherwise starve the daemon from which the others fetch this.
+    return compose_payload(to_bytes(f"nice python3 -ISXutf8 /dev/stdin {shlex.join(title)}"), buffer.getvalue())
 
 
 class _Apply(SignedOrRollingQuery, Receiver):
