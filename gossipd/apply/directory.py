@@ -17,7 +17,7 @@ from gossipd.files.writer import PRIVATE_MODE, create_file, permissions_of, sync
 
 RECORDS = Path(".applied")  # For each applied directory, this lists its files. No others are ever removed.
 STAGE = Path(".staging")
-SWAP = Path(".applying")  # This has the new and the old files. It remains only after a crash.
+SWAP = Path(".applying")  # This has the new and the old files. It remains after a crash or a failed undo.
 
 
 class File(NamedTuple):

@@ -17,7 +17,7 @@ import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from difflib import unified_diff
 from hashlib import sha256
 from pathlib import Path
@@ -158,7 +158,8 @@ def _install(changes: Changes) -> list[str]:
     """Rename the new files into place, and return the output of a reload. After a failure, put the old files back."""
     changes = {path: file for path, file in changes.items() if file != read(path)}
     shutil.rmtree(SWAP, ignore_errors=True)
-    try:
+    with ExitStack() as cleanup:
+        cleanup.callback(shutil.rmtree, SWAP, ignore_errors=True)
         prepare_swap(changes)
         signal.pthread_sigmask(signal.SIG_BLOCK, _STOPS)  # From here on, a cancel would do more harm than the rest.
         try:
@@ -171,12 +172,11 @@ def _install(changes: Changes) -> list[str]:
         try:
             swap_in("old", reversed([*enumerate(changes)]))
         except OSError as error:
+            cleanup.pop_all()  # SWAP has the only copies of the old files.
             sys.exit("\n".join([*lines, f"partly applied: the previous files cannot be restored: {error}"]))
         with suppress(OSError):
             _run("gossipctl", "reload")
         raise NotApplied("the previous files were restored", *lines)
-    finally:
-        shutil.rmtree(SWAP, ignore_errors=True)
 
 
 def _run(*command: str) -> tuple[int, list[str]]:

@@ -107,7 +107,7 @@ def test_a_failed_rename_is_undone_and_a_second_run_completes_after_a_crash(memb
         renamed.append(target)
         if len(renamed) == step + 1:
             if is_crash:
-                patch.setattr(main.shutil, "rmtree", lambda *_, **__: None)
+                patch.setattr(main.ExitStack, "__exit__", lambda *_: None)
             raise KeyboardInterrupt if is_crash else OSError(errno.EIO, "I/O error")
         return os.replace(source, target)
 
@@ -124,6 +124,21 @@ def test_a_failed_rename_is_undone_and_a_second_run_completes_after_a_crash(memb
     member.apply(new)
     assert member.apply(new, dry_run=True) == ["up to date"] and member.loaded[-1] == ["a", "b"]
     assert not Path("a.toml").exists() and Path(".applied/common").read_text() == "b.toml\nkept\n"
+
+
+def test_old_files_that_cannot_be_restored_are_kept(member, monkeypatch):
+    def replace(source, target):
+        if source.name.startswith("old"):
+            raise OSError(errno.EIO, "I/O error")
+        return os.replace(source, target)
+
+    put(member.root, {"a": "by hand"})
+    member.reload_error = "no room for the tags"
+    monkeypatch.setattr(Path, "replace", replace)
+    with pytest.raises(SystemExit, match="partly applied"):
+        member.apply({"a": "new"})
+    assert [path.read_text() for path in main.SWAP.iterdir()] == ["by hand"]
+    assert member.apply({"a": "new"}, dry_run=True)[-1] == "differs"
 
 
 def test_the_wait_for_a_locked_directory_is_limited(member, monkeypatch):
