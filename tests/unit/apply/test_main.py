@@ -106,8 +106,6 @@ def test_a_failed_rename_is_undone_and_a_second_run_completes_after_a_crash(memb
     def replace(source, target):
         renamed.append(target)
         if len(renamed) == step + 1:
-            if is_crash:
-                patch.setattr(main.ExitStack, "__exit__", lambda *_: None)
             raise KeyboardInterrupt if is_crash else OSError(errno.EIO, "I/O error")
         return os.replace(source, target)
 
@@ -116,7 +114,8 @@ def test_a_failed_rename_is_undone_and_a_second_run_completes_after_a_crash(memb
     new = {"b.toml": check("a") + check("b"), "kept": "2"}
     with monkeypatch.context() as patch:
         patch.setattr(Path, "replace", replace)
-        if is_crash:
+        if is_crash:  # A killed process cleans nothing up.
+            patch.setattr(main, "ExitStack", type("NoCleanup", (main.ExitStack,), {"__exit__": lambda *_: None}))
             pytest.raises(KeyboardInterrupt, member.apply, new)
         else:
             member.refuses(new)
