@@ -13,7 +13,7 @@ from gossipd.apply.request import Request, Tables
 from gossipd.base.memory_file import memory_file
 from gossipd.daemon.handlers.signatures.certificates import certified_signers
 from gossipd.daemon.handlers.signatures.claim import SSH_KEYGEN
-from gossipd.daemon.handlers.signatures.revocations import read_revocations, revocations_path
+from gossipd.daemon.handlers.signatures.revocations import KRL_START, read_revocations, revocations_path
 from gossipd.daemon.handlers.signatures.signers_file import read_signers
 from gossipd.errors import GossipdError
 from gossipd.model.signatures.ssh_keys import format_key, parse_certificate
@@ -66,7 +66,7 @@ def _accepting_lines(path: str, identity: bytes) -> list[str]:
 def _is_revoked(path: str, identity: bytes) -> bool:
     """Raises ConfigError for a list that cannot be used."""
     revocations = read_revocations(path, SSH_KEYGEN)
-    if revocations.startswith(b"SSHKRL"):
+    if revocations.startswith(KRL_START):
         with memory_file(format_key(identity).encode()) as key:
             argv = [SSH_KEYGEN, "-Q", "-f", path, "/dev/stdin"]
             return subprocess.run(argv, stdin=key, capture_output=True).returncode != 0

@@ -76,7 +76,8 @@ def apply(request: Request) -> list[str]:
             changes[path] = new  # These settings show that the file of another directory may have a secret.
     report = [line for path, new in changes.items() for line in _describe(request, path, new, path in readers)]
     report += _check(request, changes, before, after)
-    if local := set(Path().glob("[!.]*.toml")).difference(wanted, *owners.values(), [Path("gossipd.toml")]):
+    present = set(filter(is_settings_file, Path().iterdir()))
+    if local := present.difference(wanted, *owners.values(), [Path("gossipd.toml")]):
         report.append(f"not from apply: {', '.join(sorted(map(str, local)))}")
     if not request.is_dry_run:
         listing = "".join(f"{path}\n" for path in sorted(sent)).encode()
@@ -143,7 +144,7 @@ def _check(request: Request, changes: Changes, before: list[Tables], after: list
     try:
         stage(request.root, changes)
         status, lines = _run("gossipd", "--check", "--config", staged)
-        lines = [line.replace(staged, request.root) for line in lines if not line.startswith("checking as")]
+        lines = [line.replace(staged, request.root) for line in lines]
         if status:
             raise NotApplied("gossipd --check has failed", *lines)
         warnings = [line for line in lines if line.startswith("warning:")]

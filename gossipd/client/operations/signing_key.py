@@ -97,6 +97,10 @@ class SigningKey(NamedTuple):
         """The plain key or certificate that signs, or b"" if that is left to ssh-keygen."""
         return self.identity or AgentKey(self.public).blob
 
+    def identities_of(self, plain: bytes) -> list[bytes]:
+        """Return a plain key, followed by those of the `certificates` that are for it."""
+        return [identity for identity in dict.fromkeys([plain, *self.certificates]) if plain_key(identity) == plain]
+
     @property
     def certificate_file(self) -> str:
         return _certificate_beside(self.name)
@@ -129,8 +133,7 @@ def offered_identities(key: SigningKey) -> list[bytes]:
     first = key.selected_identity or _public_key_of(key.name)
     if not first:
         raise UnusableKey(f"{key.name} has no .pub file beside it; create one with ssh-keygen -y")
-    plain = plain_key(first)
-    return [identity for identity in dict.fromkeys([first, plain, *key.certificates]) if plain_key(identity) == plain]
+    return [*dict.fromkeys([first, *key.identities_of(plain_key(first))])]
 
 
 def _default_key(agent: Agent) -> SigningKey:

@@ -30,22 +30,24 @@ def read_directory(directory: Path, root: str, allows_private: bool) -> dict[str
     contents = {}
     room = DIRECTORY_BYTES_MAX
     for path in _walk(directory):
+        name = path.relative_to(directory)
         with path.open("rb") as file:
-            contents[path] = file.read(room + 1)
-        if (room := room - len(contents[path]) - len(bytes(path.relative_to(directory)))) < 0:
+            contents[name] = file.read(room + 1)
+        room -= len(contents[name]) + len(bytes(name))
+        if room < 0:
             raise UsageError(f"apply: {directory} has more than {DIRECTORY_BYTES_MAX} bytes, which is the limit")
-    if directory / "gossipd.toml" in contents:
+    if Path("gossipd.toml") in contents:
         raise UsageError(f"apply: {directory}/gossipd.toml would replace the file of the package; rename it")
-    settings = {path: _read_tables(path, is_settings_file(path.relative_to(directory))) for path in contents}
-    unread = [path for path, tables in settings.items() if path.parent != directory and tables.keys() & TABLES]
-    if unread and not any(is_settings_file(path.relative_to(directory)) for path in contents):
+    settings = {name: _read_tables(directory / name, is_settings_file(name)) for name in contents}
+    unread = [directory / name for name, tables in settings.items() if len(name.parts) > 1 and tables.keys() & TABLES]
+    if unread and not any(map(is_settings_file, contents)):
         raise UsageError(f"apply: members read no settings in subdirectories; apply {unread[0].parent} itself")
     needed = needed_files(settings.values(), root, searches_scripts=False)
     files = {}
-    for path, content in contents.items():
-        name = path.relative_to(directory)
+    for name, content in contents.items():
+        path = directory / name
         mode = path.stat().st_mode
-        cause = private_cause(content, mode) or _secret_in(settings[path])
+        cause = private_cause(content, mode) or _secret_in(settings[name])
         if name.name == WEBHOOK_FILE or (name in needed and not mode & S_IXUSR):
             cause = "may hold a secret, as data that a handler or the daemon needs"
         if not all((directory / parent).stat().st_mode & S_IXOTH for parent in name.parents[:-1]):

@@ -25,7 +25,7 @@ from gossipd.model.signatures.ssh_keys import decode_key, format_key, is_complet
 LIST_BYTES_MAX = 4 << 20  # This is enough for 7,000 RSA keys as text, or half a million serial numbers in a KRL.
 KRL_TIMEOUT_S = 5.0
 WARNINGS_MAX = 5  # for one list
-_KRL_START = b"SSHKRL\n\0"
+KRL_START = b"SSHKRL\n\0"
 _ENCODED_KEY = re.compile(r"[ \t](AAAA[\w+/=]+)", re.ASCII)  # The type before it may be joined to any text.
 _COMMENT_MARK = re.compile(r"##?|[# \t]+[ \t]")
 
@@ -45,7 +45,7 @@ def read_revocations(path: str, ssh_keygen: str, warn: Callable[[str], None] | N
         content = file.read(LIST_BYTES_MAX + 1)
     if len(content) > LIST_BYTES_MAX:
         raise ConfigError(f"{path}: is larger than {LIST_BYTES_MAX >> 20} MiB")
-    if content.startswith(_KRL_START):
+    if content.startswith(KRL_START):
         _validate_krl(path, ssh_keygen)
         return content
     keys = []
