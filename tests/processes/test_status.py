@@ -42,7 +42,7 @@ def test_all_tests_of_a_healthy_member_pass_and_a_crashed_one_fails_the_first(la
     code, out, _ = ana.ctl("reachability", "bea", "--json")
     path = json.loads(out)
     assert (code, path["tests"][0]["result"]) == (4, "failed")
-    assert [trouble["cause"] for trouble in path["troubles"] if trouble["members"]] == ["crash"]
+    assert [trouble["cause"] for trouble in path["troubles"] if trouble["members"]] == ["crash"], out
 
 
 def test_a_new_machine_reports_an_old_outage_which_does_not_fail_its_playbook(lab):

@@ -34,6 +34,7 @@ NOW = 1000.0
 HOSTS = {name: f"192.0.2.{number}" for number, name in enumerate(("ann", "bea", "cal", "dan", "me"), 1)}
 OTHER_HOST = "192.0.2.99"
 SILENT = "no response for 4.0 s, suspected by ann"
+CRASHED = "port refused, seen by me"
 
 
 def member(name: str, why: str | None = None, changed: float = 900.0) -> Member:
@@ -371,6 +372,9 @@ CLONE = {"name_conflicts": {OTHER_HOST: ("ann", 990.0)}}
 NEWCOMER = {"newcomers": [finding("dan", "unreachable")]}
 
 
+ALONE = {"isolated_since": 990.0, "up": []}
+
+
 @pytest.mark.parametrize(
     ("evidence", "expected"),
     [
@@ -382,6 +386,12 @@ NEWCOMER = {"newcomers": [finding("dan", "unreachable")]}
             {"isolated_since": 990.0, "findings": [finding("ann", "down"), finding("bea", "crash")]},
             [("down", "ann"), ("crash", "bea")],
         ),
+        (ALONE | {"failed": [member("ann", CRASHED)]}, [("crash", "ann")]),
+        (ALONE | {"failed": [member("ann", SILENT)]}, [("isolated", "")]),
+        (ALONE | {"failed": [member("ann", CRASHED)], "findings": [finding("ann", "down")]}, [("isolated", "")]),
+        (ALONE | {"failed": [member("ann", CRASHED)], "up": ["bea"]}, [("isolated", "")]),
+        # A firewall that rejects everything looks like a crash of all members.
+        (ALONE | {"failed": [member("ann", CRASHED), member("bea", CRASHED)]}, [("isolated", "")]),
         (
             {"missing": {"cal": 1.0}, "up": [], "findings": [finding("ann", "crash")]},
             [("missing", "cal"), ("crash", "ann")],
