@@ -161,8 +161,12 @@ def test_a_member_of_which_only_the_address_is_stored_can_be_forgotten(lab):
     assert [agent.ctl("forget", "off5")[0] for _ in range(2)] == [0, 3]
 
 
-def node_of(version, lab, monkeypatch, age_s=0):
-    """Start web1 on a version's state, as if it had stopped `age_s` ago. Return it and the snapshot that it found."""
+def node_of(version, lab, monkeypatch, age_s=0, peers=()):
+    """Start web1 on a version's state, as if it had stopped `age_s` ago. Return it and the snapshot that it found.
+
+    The `peers` start first, because the recorded settings alert about a member as soon as web1 has missed it.
+    """
+    lab.start(*peers)
     state = shutil.copytree(EARLIER / "state" / version, lab.directory / "state")
     state.chmod(0o700)
     shift_s = int(time.time()) - age_s - RECORDED_AT[version]
@@ -176,7 +180,7 @@ def node_of(version, lab, monkeypatch, age_s=0):
     with monkeypatch.context() as patch:
         patch.setenv("STATE_DIRECTORY", str(state))
         patch.setenv("OUTPUT", str(lab.directory))
-        agent.start()
+        agent.start([peer.gossip for peer in peers])
     return agent, snapshot
 
 
@@ -214,10 +218,9 @@ def test_the_waiting_event_the_open_alert_and_the_labels_of_0_2_take_effect(lab,
     events, alerts = lab.directory / "events", lab.directory / "alerts"
     events.touch()
     alerts.touch()
-    agent, _ = node_of("0.2", lab, monkeypatch)
     settings = {"network": {"cluster": "shop"}, "join": {"replay": True}}
     peer = lab.gossipd("db3", key=SECOND_KEY, settings=settings, options=["--event-handler", f"user=cat >>{events}"])
-    peer.start([agent.gossip])
+    agent, _ = node_of("0.2", lab, monkeypatch, peers=[peer])
 
     def instances():
         with closing(HTTPConnection(agent.host, 8500, timeout=30)) as connection:
@@ -240,10 +243,10 @@ def test_the_waiting_run_the_failed_job_and_the_open_incident_of_0_3_take_effect
     deploys, backups, alerts = (lab.directory / name for name in ("deploys", "backups", "alerts"))
     for path in deploys, backups, alerts:
         path.touch()
-    agent, before = node_of("0.3", lab, monkeypatch)
+    settings = {"network": {"cluster": "shop"}}
+    peers = [lab.gossipd(name, key=FIRST_KEY, settings=settings) for name in ("web2", "db3", "db4")]
+    agent, before = node_of("0.3", lab, monkeypatch, peers=peers)
     assert {name: time.is_secondhand for name, time in before.times.items()} == {"db3": False, "db4": True}
-    for name in "web2", "db3", "db4":
-        lab.gossipd(name, key=FIRST_KEY, settings={"network": {"cluster": "shop"}}).start([agent.gossip])
     assert wait_until(deploys.read_text, "the waiting run starts") == "v2\n"
     assert "the job backup failed with status 3" in agent.ctl("status")[1]
     lost = "an earlier run for the event deploy has no result"
