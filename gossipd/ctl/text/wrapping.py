@@ -19,21 +19,24 @@ def wrap(text: str, columns: int, indent: str = "", first: str | None = None, co
     if display_width(lines[0]) > columns:
         first_word, *words = text.split() or [""]
         lines = [prefix + first_word]
-        for word in words:
-            _append(lines, word, columns, indent)
+        _append(lines, words, columns, indent)
     if command and not text:
         return [prefix + command]
     if command:
-        _append(lines, command, columns, _command_indent(command, columns, indent))
+        _append(lines, [command], columns, _command_indent(command, columns, indent))
     return lines
 
 
-def _append(lines: list[str], piece: str, columns: int, indent: str) -> None:
-    """Add `piece` to the last line if it fits there, and otherwise begin a new line with `indent`."""
-    if display_width(f"{lines[-1]} {piece}") <= columns:
-        lines[-1] += f" {piece}"
-    else:
-        lines.append(indent + piece)
+def _append(lines: list[str], pieces: list[str], columns: int, indent: str) -> None:
+    """Add each piece to the last line if it fits there, and otherwise begin a new line with `indent`."""
+    width = display_width(lines[-1])  # Measuring the line anew for each piece would be slow, unless it is all ASCII.
+    for piece in pieces:
+        width += 1 + display_width(piece)
+        if width <= columns:
+            lines[-1] += f" {piece}"
+        else:
+            lines.append(indent + piece)
+            width = display_width(lines[-1])
 
 
 def _command_indent(command: str, columns: int, indent: str) -> str:

@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+from gossipd.base.text import display_width
+from gossipd.ctl.text import wrapping
 from gossipd.ctl.text.terminal import terminal_size
 from gossipd.ctl.text.wrapping import rows_needed, wrap
 
@@ -25,6 +27,14 @@ from gossipd.ctl.text.wrapping import rows_needed, wrap
 )
 def test_text_is_broken_between_words_only_if_it_does_not_fit(text, lines):
     assert wrap(text, 10, " ", first="> ") == lines
+
+
+def test_a_line_is_not_measured_again_for_each_word(monkeypatch):
+    measured = []
+    monkeypatch.setattr(wrapping, "display_width", lambda text: measured.append(text) or display_width(text))
+    text = "● unit failed " * 100
+    assert len(wrap(text, 400)) == 4
+    assert sum(map(len, measured)) < 4 * len(text)
 
 
 def test_the_first_line_is_indented_like_the_others_by_default():
