@@ -13,10 +13,10 @@ it, to narrow it down: to the database servers of one zone, for example.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from itertools import islice
 from math import lgamma, log
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from gossipd.base.text import pluralize, printable
 from gossipd.model.ranges import name_order
@@ -72,39 +72,66 @@ class _Candidate(NamedTuple):
         return self.log_chance, len(self.values)
 
 
-def find_shared_tags(affected: Sequence[Tags], others: Sequence[Tags]) -> list[SharedTag]:
+class MemberLike(Protocol):
+    """What this module reads of a member. `since` is when its status last changed, if that is known."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def status(self) -> str: ...
+    @property
+    def since(self) -> float | None: ...
+    @property
+    def tags(self) -> Mapping[str, str]: ...
+
+
+class MemberIndex:
+    """Finds members by name and by tag. Searches share it, because each of a thousand groups may need one."""
+
+    def __init__(self, members: Iterable[MemberLike]) -> None:
+        self.by_name = {member.name: member for member in members}
+        self.live = frozenset(name for name, member in self.by_name.items() if member.status == "alive")
+        self._by_key: dict[str, defaultdict[str, set[str]]] = {}
+
+    def holders(self, key: str) -> Mapping[str, Set[str]]:
+        """Return the names of the members that have a key, by its value. Any value can be looked up."""
+        if key not in self._by_key:
+            self._by_key[key] = defaultdict(set)
+            for name, member in self.by_name.items():
+                if key in member.tags:
+                    self._by_key[key][member.tags[key]].add(name)
+        return self._by_key[key]
+
+
+def find_shared_tags(affected: Sequence[Tags], others: Set[str], index: MemberIndex) -> list[SharedTag]:
     """Return the tags that are typical of the `affected` members, the most telling first.
 
-    Both arguments have the tags of each member, and `others` are the members that are alive and not affected.
+    `others` are the names of the members that are alive and not affected, and `index` has their tags.
     """
-    found = dict.fromkeys(islice(_search(affected, others), SHARED_TAGS_MAX))
-    return [SharedTag(key, value, _count(affected, key, value), _count(others, key, value)) for key, value in found]
+    found = dict.fromkeys(islice(_search(affected, others, index), SHARED_TAGS_MAX))
+    return [
+        SharedTag(key, value, sum(tags.get(key) == value for tags in affected), len(others & index.holders(key)[value]))
+        for key, value in found
+    ]
 
 
-def _search(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[tuple[str, str]]:
+def _search(affected: Sequence[Tags], others: Set[str], index: MemberIndex) -> Iterator[tuple[str, str]]:
     """Yield the best tags, then those for the members that they leave unexplained, then those that narrow them down."""
-    candidates = sorted(_candidates(affected, others), key=lambda candidate: (candidate.rank, candidate.key))
+    candidates = sorted(_candidates(affected, others, index), key=lambda candidate: (candidate.rank, candidate.key))
     if not candidates:
         return
     best, *equals = (candidate for candidate in candidates if candidate.rank == candidates[0].rank)
-
-    def having_it(members: Sequence[Tags], has_it: bool) -> list[Tags]:
-        return [tags for tags in members if (tags.get(best.key) in best.values) == has_it]
-
+    holders = {name for value in best.values for name in others & index.holders(best.key)[value]}
     yield from ((best.key, value) for value in best.values)
-    unexplained = having_it(affected, False)
+    unexplained = [tags for tags in affected if tags.get(best.key) not in best.values]
     if len(unexplained) >= PARTIAL_MEMBERS_MIN:
-        yield from _search(unexplained, having_it(others, False))
+        yield from _search(unexplained, others - holders, index)
     # Tags that describe the same members, such as a rack and its switch, are equally good.
     yield from ((equal.key, value) for equal in equals for value in equal.values)
-    yield from _search(having_it(affected, True), having_it(others, True))
+    yield from _search([tags for tags in affected if tags.get(best.key) in best.values], holders, index)
 
 
-def _count(members: Sequence[Tags], key: str, value: str) -> int:
-    return sum(tags.get(key) == value for tags in members)
-
-
-def _candidates(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[_Candidate]:
+def _candidates(affected: Sequence[Tags], others: Set[str], index: MemberIndex) -> Iterator[_Candidate]:
     """Yield the candidates that are worth reporting."""
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     for tags in affected:
@@ -114,10 +141,7 @@ def _candidates(affected: Sequence[Tags], others: Sequence[Tags]) -> Iterator[_C
         hits = {value: count for value, count in by_value.items() if count >= 2}
         if not hits or is_managed(key):  # gossipd's own tags follow from a trouble rather than explain it.
             continue
-        misses = dict.fromkeys(hits, 0)
-        for tags in others:
-            if key in tags and tags[key] in misses:
-                misses[tags[key]] += 1
+        misses = {value: len(others & index.holders(key)[value]) for value in hits}
         choices: list[tuple[str, ...]] = [(value,) for value in hits]
         mostly_affected = sorted((value for value in hits if hits[value] > misses[value]), key=name_order)
         if 2 <= len(mostly_affected) <= SHARED_TAGS_MAX:

@@ -129,7 +129,7 @@ def _incident_keys(cluster: list[Member]) -> list[str]:
     latest = next((incident for incident in reversed(incidents) if len(incident) >= NOTABLE_MEMBERS_MIN), None)
     if latest is None:
         return []
-    from gossipd.model.health.shared_tags import find_shared_tags
+    from gossipd.model.health.shared_tags import MemberIndex, find_shared_tags
 
-    alive = [member.tags for member in rest if member.status == "alive"]
-    return [tag.key for tag in find_shared_tags([member.tags for member in latest], alive)]
+    others = MemberIndex(rest)
+    return [tag.key for tag in find_shared_tags([member.tags for member in latest], others.live, others)]

@@ -205,11 +205,10 @@ def row_tag(cluster: Cluster, row: Row) -> SharedTag | None:
     if group and len(group.members) == len(row.names):
         tags = group.shared_tags
     elif row.state in BAD_STATES and len(row.names) >= NOTABLE_MEMBERS_MIN and row.names <= cluster.members.keys():
-        others = [one.tags for one in cluster.members.values() if one.status == "alive" and one.name not in row.names]
         # Only the tags that all of them have can be the result, and searching just those is much faster.
         first, *rest = (cluster.members[name].tags for name in row.names)
         common = {key: value for key, value in first.items() if all(tags.get(key) == value for tags in rest)}
-        tags = find_shared_tags([common] * len(row.names), others)
+        tags = find_shared_tags([common] * len(row.names), cluster.index.live - row.names, cluster.index)
     else:
         return None
     return next((tag for tag in tags if tag.affected == len(row.names)), None)

@@ -14,6 +14,7 @@ from gossipd.core.alerting.topics import TOPICS_MAX
 from gossipd.core.serf.tags import decode_tags
 from gossipd.core.swim.table import Member
 from gossipd.daemon.slices import map_in_slices
+from gossipd.model.health.shared_tags import MemberIndex
 from gossipd.model.health.trouble_groups import shared_tags_of
 
 
@@ -21,12 +22,12 @@ async def with_shared_tags(report: AlertReport, members: list[Member]) -> AlertR
     """Add to the details of each group which tags set its members apart."""
     if not any(_is_compared(one.group) for one in report.groups):
         return report
-    by_name = {one.name: one for one in chain.from_iterable(await map_in_slices(_listed, members))}
+    index = MemberIndex(chain.from_iterable(await map_in_slices(_listed, members)))
     groups = []
     for described in report.groups:
         await trio.lowlevel.checkpoint()
         group = described.group
-        tags = shared_tags_of(group.cause, group.members, by_name) if _is_compared(group) else []
+        tags = shared_tags_of(group.cause, group.members, index) if _is_compared(group) else []
         lines = [tag.describe(len(group.members)) for tag in tags]
         groups.append(described._replace(details=lines + described.details))
     return replace(report, groups=groups)

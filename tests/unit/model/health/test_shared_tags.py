@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
-from gossipd.model.health.shared_tags import SHARED_TAGS_MAX, SharedTag, find_shared_tags
+from gossipd.model.health.shared_tags import SHARED_TAGS_MAX, MemberIndex, SharedTag, find_shared_tags
 
 
 def fleet(count, rack_size=25):
@@ -24,10 +25,15 @@ def fleet(count, rack_size=25):
     ]
 
 
+def find(affected, others):
+    index = MemberIndex(SimpleNamespace(name=f"n{at}", status="alive", tags=tags) for at, tags in enumerate(others))
+    return find_shared_tags(affected, index.live, index)
+
+
 def sentences(members, is_affected):
     affected = [tags for tags in members if is_affected(tags)]
     others = [tags for tags in members if not is_affected(tags)]
-    return [tag.describe(len(affected)) for tag in find_shared_tags(affected, others)]
+    return [tag.describe(len(affected)) for tag in find(affected, others)]
 
 
 @pytest.mark.parametrize(("count", "rack_size"), [(15, 3), (300, 25), (1000, 25)])
@@ -88,29 +94,26 @@ def test_members_picked_by_chance_rarely_share_a_tag(count, size):
 
 
 def test_nothing_is_said_without_members_to_compare_with_or_about_managed_tags():
-    assert find_shared_tags([{"rack": "r7"}] * 3, []) == []
-    assert find_shared_tags([{"rack": "r7"}], [{"rack": "r1"}] * 9) == []
+    assert find([{"rack": "r7"}] * 3, []) == []
+    assert find([{"rack": "r7"}], [{"rack": "r1"}] * 9) == []
     assert (
-        find_shared_tags(
-            [{"drain": "yes", "drain:web": "yes", "service:web": "80:drained", "once:a": "yes"}] * 3, [{}] * 9
-        )
-        == []
+        find([{"drain": "yes", "drain:web": "yes", "service:web": "80:drained", "once:a": "yes"}] * 3, [{}] * 9) == []
     )
 
 
 def test_the_number_of_tags_is_limited_and_their_text_is_printable():
-    found = find_shared_tags([{f"key{number}": "\x1b[2J" for number in range(30)}] * 3, [{}] * 9)
+    found = find([{f"key{number}": "\x1b[2J" for number in range(30)}] * 3, [{}] * 9)
     assert len(found) == SHARED_TAGS_MAX
     assert found[0].describe(3).startswith("all have key0=\\x1b[2J;")
     assert SharedTag("rack", "r7", 3, 0, ("\x1b[2J",)).describe(3).isprintable()
 
 
 def test_a_key_that_only_resembles_a_managed_one_is_named():
-    assert find_shared_tags([{"drainage": "bad"}] * 3, [{}] * 9) == [SharedTag("drainage", "bad", 3, 0)]
+    assert find([{"drainage": "bad"}] * 3, [{}] * 9) == [SharedTag("drainage", "bad", 3, 0)]
 
 
 def test_several_values_are_named_in_natural_order():
-    found = find_shared_tags([{"rack": "r10"}, {"rack": "r9"}] * 2, [{}] * 2)
+    found = find([{"rack": "r10"}, {"rack": "r9"}] * 2, [{}] * 2)
     assert [tag.value for tag in found] == ["r9", "r10"]
 
 
@@ -133,7 +136,7 @@ def test_a_tag_is_named_only_if_it_sets_the_affected_members_apart(hit, affected
     def members(tagged, total):
         return [{"rack": "r7"}] * tagged + [{}] * (total - tagged)
 
-    found = find_shared_tags(members(hit, affected), members(missed, others))
+    found = find(members(hit, affected), members(missed, others))
     assert found == [SharedTag("rack", "r7", hit, missed)] * is_named
 
 
@@ -149,13 +152,13 @@ def test_a_tag_is_named_only_if_it_sets_the_affected_members_apart(hit, affected
     ],
 )
 def test_a_few_racks_are_named_together_unless_chance_explains_them(affected, others, named):
-    found = find_shared_tags([{"rack": rack} for rack in affected], [{"rack": rack} for rack in others])
+    found = find([{"rack": rack} for rack in affected], [{"rack": rack} for rack in others])
     assert "".join(tag.value for tag in found) == named
 
 
 @pytest.mark.parametrize(("count", "keys"), [(2, ["rack"]), (3, ["rack", "role"])])
 def test_the_members_that_a_tag_leaves_unexplained_get_their_own_if_there_are_three(count, keys):
-    found = find_shared_tags([{"rack": "r7"}] * 20 + [{"role": "ci"}] * count, [{}] * 20)
+    found = find([{"rack": "r7"}] * 20 + [{"role": "ci"}] * count, [{}] * 20)
     assert [tag.key for tag in found] == keys
 
 

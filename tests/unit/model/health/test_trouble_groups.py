@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import UserDict
+
 import pytest
 
 from gossipd.model.health.advice import advice_text, advise, command
@@ -55,6 +57,25 @@ def test_a_rack_that_has_just_failed_comes_before_old_crashes(cluster, cause):
     assert summary(cluster) == [("crash" if cause == "crash" else "split", 25, ["r7"]), ("crash", 7, [])]
     rack = groups(cluster)[0]
     assert (rack.members, rack.since, rack.latest) == ([host(number) for number in RACK], NOW - 144, NOW - 120)
+
+
+@pytest.mark.parametrize("cause", ["tcp", "service"])
+def test_the_tags_of_a_member_are_not_read_again_for_each_group(cluster, cause):
+    reads = []
+
+    class Tags(UserDict):
+        def __getitem__(self, key):
+            reads.append(key)
+            return super().__getitem__(key)
+
+    bystander = cluster.members[host(299)]
+    for member in cluster.members.values():
+        member.tags["service:web"] = "80"
+    bystander.tags = Tags(bystander.tags)
+    for number in range(0, 200, 2):
+        cluster.add(cause, [host(number), host(number + 1)], reason=f"reason {number}")
+    assert sizes(cluster) == [2] * 100
+    assert 0 < len(reads) < 10
 
 
 def test_a_rack_stays_one_group_if_the_daemon_reports_it_in_pieces(cluster):
