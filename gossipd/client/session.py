@@ -77,6 +77,7 @@ class Records:
     def __init__(self) -> None:
         self.seq = 0  # assigned when the request is made
         self.wanted = True
+        self.is_closed = False  # True once the blocking client's Stream has been closed
         self.waiting: deque[Body | None] = deque()  # None marks an overflow
 
     def take(self, record: Body) -> None:
@@ -159,6 +160,7 @@ class Session:
             receiver.take(value)
             if isinstance(receiver, Records) and value.get("Type") == "done":
                 del self._streams[receiver.seq]  # the query has ended
+                receiver.wanted = False
 
     def _handle_header(self, header: Body) -> Reply | Records | None:
         """Match a header to its request. Return the receiver of the body that follows, or None if no body follows."""

@@ -76,4 +76,4 @@ def test_the_parts_that_a_node_hands_out_keep_their_names():
 def test_the_result_of_every_call_can_be_imported_from_the_client():
     calls = [call for name, call in inspect.getmembers(client.Client, inspect.isfunction) if not name.startswith("_")]
     results = {word for call in calls for word in re.findall(r"\b[A-Z]\w+", call.__annotations__["return"])}
-    assert "ForgottenMany" in results and results - set(blocking.__all__) == {"None", "Iterator"}
+    assert "ForgottenMany" in results and results - set(blocking.__all__) == {"None"}

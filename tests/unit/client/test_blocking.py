@@ -149,10 +149,13 @@ class StallingSocket:
         self._timeout_s = inf
 
     def settimeout(self, timeout_s):
-        self._timeout_s = inf if timeout_s is None else timeout_s
+        self._timeout_s = timeout_s
 
     def recv(self, argument):
         duration_s = next(self._durations_s, inf)
+        if self.now > 2 * blocking.WAIT_MAX_S:  # the client keeps waiting, so let the system give up
+            self.now = inf
+            raise TimeoutError(errno.ETIMEDOUT, "timed out")
         self.now += min(duration_s, self._timeout_s)
         if duration_s >= self._timeout_s:
             raise TimeoutError
@@ -163,14 +166,17 @@ class StallingSocket:
     def fileno(self):
         return 0
 
-    def close(self):
+    def close(self, *how):
         pass
+
+    shutdown = close
 
 
 def stall(monkeypatch, durations_s):
     """Make clients use a `StallingSocket` and its clock."""
     stalling = StallingSocket(durations_s, GREETED)
-    monkeypatch.setattr(blocking, "socket", SimpleNamespace(**vars(socket) | {"socket": lambda *kind: stalling}))
+    functions = {"socket": lambda *kind, fileno=None: stalling, "dup": lambda fileno: fileno}
+    monkeypatch.setattr(blocking, "socket", SimpleNamespace(**vars(socket) | functions))
     monkeypatch.setattr(blocking, "monotonic", lambda: stalling.now)
     return stalling
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from itertools import islice
 
 import pytest
 
+import gossipd.client
 import gossipd.client.blocking
 import gossipd.client.trio
 from gossipd.core.commands import (
@@ -27,6 +29,7 @@ from gossipd.core.serf.blobs.references import reference_to
 from gossipd.core.serf.coordinates import Coordinate
 from gossipd.model.health.advice import advise
 from tests.support.paths import ROOT
+from tests.support.processes import WAIT_S, Lab
 from tests.unit.client.troubles import trouble_record
 from tests.unit.ctl.daemon import keep_tags, running_fake_daemon
 from tests.unit.daemon.rpc.fakes import FakeBackend, NoLog, a_member
@@ -138,13 +141,32 @@ def test_a_long_output(run, daemon, fetched, printed):
     assert daemon.backend.commands[-1] == FetchOutputs([("alpha", reference)])
 
 
+def test_calls_and_events_under_asyncio(monkeypatch):
+    """The fake daemon serves only one connection at a time, so this example needs a real one."""
+    lines = []
+    has_event = asyncio.Event()
+
+    def show(*words):
+        lines.append(" ".join(map(str, words)))
+        if words[0] == "user":
+            has_event.set()
+
+    with Lab() as lab:
+        alpha = lab.gossipd("alpha")
+        lab.start(alpha)
+        monkeypatch.setattr(gossipd.client, "Client", alpha.client)
+        monkeypatch.setattr(asyncio, "sleep", lambda seconds: asyncio.wait_for(has_event.wait(), WAIT_S))
+        exec(EXAMPLES[6], {"print": show})
+    assert sorted(lines) == [f"alpha {alpha.gossip}", "user [] deploy b'v1.2'"]
+
+
 def test_the_same_with_trio(daemon, monkeypatch, capsys):
     class Client(gossipd.client.trio.Client):
         def __init__(self):
             super().__init__(daemon.path)
 
     monkeypatch.setattr(gossipd.client.trio, "Client", Client)
-    exec(EXAMPLES[6], {})
+    exec(EXAMPLES[7], {})
     lines = capsys.readouterr().out.splitlines()
     about_events = [line for line in lines if line.startswith(("member-failed", "user"))]
     assert [line for line in lines if line not in about_events] == [
@@ -160,4 +182,4 @@ def test_the_same_with_trio(daemon, monkeypatch, capsys):
 
 
 def test_there_are_no_other_examples():
-    assert len(EXAMPLES) == 7
+    assert len(EXAMPLES) == 8

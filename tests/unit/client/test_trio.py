@@ -72,7 +72,7 @@ def test_it_has_the_same_calls_with_the_same_arguments():
     for name, function in blocking.items():
         assert signature(getattr(Client, name)) == signature(function), name
     assert signature(Client.__init__) == signature(gossipd.client.blocking.Client.__init__)
-    assert {name for name in dir(BlockingQuery) if not name.startswith("_")} == {
+    assert {name for name in dir(BlockingQuery) if not name.startswith("_")} - {"close"} == {
         name for name in dir(Query) if not name.startswith("_")
     }
 
