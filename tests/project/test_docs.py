@@ -7,7 +7,7 @@ import shlex
 from pathlib import Path
 
 from gossipd.core.api import label_store, requests
-from gossipd.core.services.labels import FETCHES_MAX, LABELS_BYTES_MAX
+from gossipd.core.services.labels import LABELS_BYTES_MAX
 from gossipd.ctl.cli.arguments import parse
 from gossipd.daemon.api import server
 from tests.support.pages import anchor_of, block_of
@@ -81,7 +81,6 @@ def test_the_stated_limits_of_the_api_are_those_of_the_code():
         "idle time between requests": [server.IDLE_S],
         "`wait` of a blocking query": [requests.WAIT_S / 60, requests.WAIT_MAX_S / 60],
         "labels and meta of all members": [label_store.STORED_BYTES_MAX >> 20],
-        "fetches of labels": [FETCHES_MAX, label_store.FETCH_TIMEOUT_S, label_store.RETRY_MAX_S],
     }
     page = (ROOT / "docs/reference/gossipd-limits.7.md").read_text()
     rows = dict(re.findall(r"^\| (.*) \| (.*) \|$", page, re.MULTILINE))

@@ -25,7 +25,7 @@ VERDICTS_MAX = 2000  # Of those of other members. `_by_priority` decides which o
 MEMBER_FAILURES_MAX = 100  # Beyond this, a member publishes only one failure for each subject and state.
 TEXT_BYTES_MAX = 400
 ROWS_BYTES_MAX = 1 << 20  # A push/pull has no more than this.
-KEPT_S = 3600.0
+KEPT_S = 3600.0  # The last report of another member counts for at least this long.
 NUMBER_MAX = 2**53
 CRITICAL_SUFFIX = "/critical"
 
