@@ -16,7 +16,8 @@ helpers written in Python (such as `socket.create_connection` and `signal.Signal
 from __future__ import annotations
 
 import _socket as socket
-from _thread import allocate_lock, start_new_thread
+from _thread import RLock, allocate_lock, get_ident, start_new_thread
+from _thread import _local as ThreadLocal
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # type checkers have no stubs for the other two private modules
@@ -26,4 +27,4 @@ else:
     import _signal as signal
     from _collections import deque
 
-__all__ = ["allocate_lock", "deque", "signal", "socket", "start_new_thread"]
+__all__ = ["RLock", "ThreadLocal", "allocate_lock", "deque", "get_ident", "signal", "socket", "start_new_thread"]
