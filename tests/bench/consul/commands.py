@@ -1,4 +1,4 @@
-"""Measures commands that are typed on CLIENT. gossipd is *cold* if no machine's handler service is running."""
+"""Measures commands that are typed on CLIENT."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ import time
 from collections.abc import Callable
 from functools import partial
 
+from gossipd.daemon.handlers.service.server import IDLE_S
 from tests.bench.consul.cluster import CLIENT, MACHINES, Cluster
 from tests.bench.consul.contest import Contest
 from tests.bench.measures import timed_ms
 from tests.support.processes import COMMAND_S, ROOT, wait_until
 
 PAUSE_S = 0.5  # The gossip about one trial ends within this time.
+LONG_PAUSE_S = IDLE_S + 3.0  # A handler service that exits when it is idle has done so by then.
 MEMBERS_TRIALS = 30
 TRIALS = 5
 
@@ -24,19 +26,20 @@ def command_line(contest: Contest) -> None:
 
 
 def event(contest: Contest) -> None:
-    _time_cold_and_warm(contest, "event", _send_event)
+    _time_after_pause(contest, "event", _send_event)
 
 
 def remote_command(contest: Contest) -> None:
-    _time_cold_and_warm(contest, "exec", _execute)
+    _time_after_pause(contest, "exec", _execute)
 
 
-def _time_cold_and_warm(contest: Contest, row: str, measure: Callable[[Cluster], float]) -> None:
-    for _, cluster in contest.turns(TRIALS):
-        if cluster is contest.gossipd:
-            contest.gossipd.stop_handler_services(*MACHINES)
-            contest.record(cluster, f"{row}-cold", measure(cluster))
+def _time_after_pause(contest: Contest, row: str, measure: Callable[[Cluster], float]) -> None:
+    """Measure each cluster after both have been idle, and then once more at once."""
+    for turn, (_, cluster) in enumerate(contest.turns(TRIALS)):
+        if turn % len(contest.clusters) == 0:
+            time.sleep(LONG_PAUSE_S)
         contest.record(cluster, row, measure(cluster))
+        contest.record(cluster, f"{row}-again", measure(cluster))
 
 
 def _send_event(cluster: Cluster) -> float:

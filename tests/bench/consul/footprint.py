@@ -8,9 +8,10 @@ from pathlib import Path
 
 from tests.bench.consul.cluster import CLIENT, SERVERS, WORKER, Instance
 from tests.bench.consul.contest import Contest
+from tests.bench.consul.gossipd_cluster import Daemon
 from tests.bench.costs import cpu_s
 from tests.support import container_engine
-from tests.support.processes import wait_until
+from tests.support.processes import Agent, wait_until
 
 CHECKS = 10
 SETTLE_S = 4.0
@@ -29,10 +30,10 @@ def idle_costs(contest: Contest) -> None:
         for cluster in contest.clusters
         for figure, number in (("cpu-idle", CLIENT), ("cpu-checks", WORKER))
     }
-    before_s = {key: cpu_s(agent.pid) for key, agent in agents.items()}
+    before_s = {key: _cpu_s(agent) for key, agent in agents.items()}
     time.sleep(WINDOW_S)
     for key, agent in agents.items():
-        contest.record(*key, 100 * (cpu_s(agent.pid) - before_s[key]) / WINDOW_S)
+        contest.record(*key, 100 * (_cpu_s(agent) - before_s[key]) / WINDOW_S)
     for cluster in contest.clusters:
         contest.record(cluster, "memory", _rss_mb(cluster.agent(WORKER).pid))
         for number in SERVERS:
@@ -58,6 +59,12 @@ def _further_processes(contest: Contest) -> None:
         lister.kill()
         lister.wait()
     listed.unlink()
+
+
+def _cpu_s(agent: Agent) -> float:
+    """Return the CPU time of an agent, and of its handler service if it has one."""
+    service = agent.handlers.process if isinstance(agent, Daemon) else None
+    return cpu_s(agent.pid) + (cpu_s(service.pid) if service else 0.0)
 
 
 def _rss_mb(pid: int) -> float:

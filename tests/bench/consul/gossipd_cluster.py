@@ -70,9 +70,6 @@ class GossipdCluster(Cluster):
 
     def kill(self, *numbers: int) -> None:
         super().kill(*numbers)
-        self.stop_handler_services(*numbers)
-
-    def stop_handler_services(self, *numbers: int) -> None:
         for number in numbers:
             self.daemons[number].handlers.stop()
 

@@ -45,7 +45,7 @@ class HandlerService:
         self._listener.close()
 
     def stop(self) -> None:
-        """End the service if it is running, as a long enough pause would. The next request starts it again."""
+        """End the service if it is running. The next request starts it again."""
         if process := self.process:
             process.terminate()
             process.wait(WAIT_S)

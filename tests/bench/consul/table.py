@@ -50,10 +50,10 @@ GROUPS = {
     "idle": Group(
         footprint.idle_costs,
         [
-            Row(f"memory of an agent with {CHECKS} checks", " MB", "memory"),
-            Row("the same, with gossipd's handler service", " MB", "memory-handlers", "memory"),
+            Row(f"memory of an agent with {CHECKS} checks and `exec`", " MB", "memory-handlers", "memory"),
             Row("the same, with `gossipd-containers` too", " MB", "memory-containers", "memory"),
-            Row("memory of a server", " MB", "memory-server"),
+            Row("the daemon alone, as without handlers", " MB", "memory"),
+            Row("the daemon alone, beside a server", " MB", "memory-server"),
             Row("idle CPU, without checks", " %", "cpu-idle"),
             Row(f"idle CPU, with {CHECKS} checks", " %", "cpu-checks"),
         ],
@@ -62,13 +62,16 @@ GROUPS = {
     "event": Group(
         commands.event,
         [
-            Row("an event, until a script has run on all five", " s", "event"),
-            Row("the same, cold", " s", "event-cold", "event"),
+            Row("an event after a pause, until a script has run on all five", " s", "event"),
+            Row("a second one", " s", "event-again"),
         ],
     ),
     "exec": Group(
         commands.remote_command,
-        [Row("`exec` on five, until the last result", " s", "exec"), Row("the same, cold", " s", "exec-cold", "exec")],
+        [
+            Row("`exec` on five after a pause, until the last result", " s", "exec"),
+            Row("a second one", " s", "exec-again"),
+        ],
     ),
     "new": Group(changes.new_instance, [Row("a new instance, until it is in DNS", " s", "new")]),
     "drain": Group(changes.drain, [Row("a drain, until the instance is out of DNS", " s", "drain")]),
