@@ -165,7 +165,8 @@ class _Case:
         if owed and (failure.order < self.state.success.order or self.state.payloads.label not in owed.splitlines()):
             reason = f"the job {self._name} has not succeeded for an earlier event"
             again = advise("send that event again")
-        remedy = advise(*self._output_advice(failure.member), *again)
+        is_superseded = self.state.start.order > failure.order
+        remedy = advise(*self._output_advice(failure.member, is_superseded), *again)
         return self._trouble(status, failure.member, since, reason, remedy)._replace(payloads=owed)
 
     def skipped(self) -> Judgement | None:
@@ -220,10 +221,14 @@ class _Case:
         advice = advise(*remedy, "to dismiss this, run:", command(f"gossipctl reset-failed {self._name}"))
         return Judgement(status, member, since, reason, advice)
 
-    def _output_advice(self, name: str) -> Advice:
+    def _output_advice(self, name: str, is_superseded: bool = False) -> Advice:
+        """Say how to read the output of a run on a member. After a later start, only its journal has that."""
         member = member_or_departed(self._node, name)
-        is_retired = member is None or (member.status == "left" and not member.stop)
-        return () if is_retired else advise("for its output, run:", command(f"gossipctl jobs output {self._name}"))
+        if member is None or (member.status == "left" and not member.stop):
+            return ()
+        if is_superseded:
+            return advise(f"for its output, on {name}, run:", command(f"journalctl -e GOSSIPD_JOB={self._name}"))
+        return advise("for its output, run:", command(f"gossipctl jobs output {self._name}"))
 
     def _run_command(self) -> AdvicePart:
         return command(f"gossipctl jobs run {self._name}")

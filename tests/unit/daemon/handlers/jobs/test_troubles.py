@@ -443,6 +443,7 @@ async def test_the_success_for_another_payload_does_not_end_the_failure_of_a_job
         private, public = job_advice(cluster, 4)
         assert private == "without a success: backup 1, backup 3"
         assert "send that event again" in public and "backup 1" not in public + json.dumps(cluster.mails())
+        assert "journalctl -e GOSSIPD_JOB=backup" in public and "jobs output" not in public
         await cluster.repeat(b"3")
         assert job_advice(cluster, 1)[0] == "without a success: backup 1"
         await cluster.repeat(b"1")
