@@ -38,7 +38,8 @@ def reference() -> dict[Path, str]:
 def upgrade_steps(release: str, bullet: str) -> str:
     """Return the upgrade steps in a section of CHANGELOG.md as a list in plain text."""
     section = release.partition("### Before you upgrade\n")[2].partition("\n#")[0]
-    plain = re.sub(r"\[([^]]+)\]\(docs/([^)#]+)[^)]*\)", r"\1 (\2)", section).replace("**", "").replace("`", '"')
+    unlinked = re.sub(r"\[((?:`[^`]*`|[^][`])+)\]\(docs/([^)#]+)[^)]*\)", r"\1 (\2)", section)
+    plain = unlinked.replace("**", "").replace("`", '"')
     items = f"CHANGELOG.md and the pages that it names are in /usr/share/doc/gossipd. {plain}".split("\n* ")
     wrapper = textwrap.TextWrapper(79, bullet, " " * len(bullet), break_on_hyphens=False)
     return "\n".join(wrapper.fill(" ".join(item.split())) for item in items)
