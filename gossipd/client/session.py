@@ -132,6 +132,16 @@ class Session:
             data += pack(body)
         return data, reply
 
+    def detach(self, records: Records) -> bool:
+        """Drop the further records of a stream. Return False if it has ended or is detached already."""
+        if self._streams.get(records.seq) is not records:
+            return False
+        ignored = Records()
+        ignored.seq = records.seq
+        ignored.ignore()
+        self._streams[records.seq] = ignored
+        return True
+
     def feed(self, data: bytes) -> None:
         """Process bytes from the daemon, completing replies and queueing records. Raises ClientError if invalid."""
         self.read(self._feed, data)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import signal
 import socket
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
@@ -227,3 +229,49 @@ def test_after_a_restart_the_calls_of_other_threads_work_but_streams_need_a_new_
                 assert isinstance(pool.submit(client.members).exception(WAIT_S), Unreachable)
             assert pool.submit(client.members).result(WAIT_S)
             assert isinstance(pool.submit(client.events).exception(WAIT_S), ConnectionLost)
+
+
+def test_a_forked_child_that_closes_the_client_leaves_the_connection_of_its_parent_open(alpha):
+    program = """
+import os, sys
+from gossipd.client import Client
+with Client(sys.argv[1]) as client:
+    client.members()
+    if not os.fork():
+        client.close()
+        os._exit(0)
+    os.wait()
+    print(client.members()[0].name)
+"""
+    argv = [sys.executable, "-c", program, str(alpha.socket)]
+    assert subprocess.run(argv, capture_output=True, text=True, timeout=WAIT_S).stdout == "alpha\n"
+
+
+def test_a_stream_that_is_closed_in_the_middle_of_a_request_is_stopped_after_it(client, monkeypatch):
+    logs = client.logs()
+    use_socket = client._use_socket
+
+    class Interrupted:
+        """A socket on which a signal handler interrupts `sendall`."""
+
+        def sendall(self, data):
+            monkeypatch.undo()
+            use_socket(lambda connection: connection.sendall(data[:5]), WAIT_S)
+            logs.close()
+            use_socket(lambda connection: connection.sendall(data[5:]), WAIT_S)
+
+    monkeypatch.setattr(client, "_use_socket", lambda operation, timeout_s: operation(Interrupted()))
+    assert client.members()[0].name == "alpha"
+    client.logs().close()  # A connection can have only one of these.
+
+
+def test_a_subscription_that_times_out_is_stopped(alpha, client, pool):
+    client.greet()
+    client.timeout_s = 0.05
+    alpha.pause()
+    try:
+        assert isinstance(pool.submit(client.logs).exception(WAIT_S), TimedOut)
+    finally:
+        alpha.resume()
+    client.timeout_s = WAIT_S
+    client.logs().close()
