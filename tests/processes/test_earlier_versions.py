@@ -16,21 +16,28 @@ from contextlib import closing
 from datetime import datetime
 from http.client import HTTPConnection
 from math import inf
+from types import SimpleNamespace
 
 import pytest
 
 from gossipd.config.loader import load
 from gossipd.config.schema import TABLES
+from gossipd.core.serf.config import SerfConfig
 from gossipd.ctl.main import main as gossipctl
+from gossipd.daemon.handlers.jobs.keeper import JobKeeper, script_checksum
 from gossipd.main import main as gossipd
 from tests.support.jsondocs import SCHEMAS
+from tests.support.memory import MemoryNetwork
 from tests.support.processes import ROOT, wait_until
 from tests.support.serf import replay
+from tests.support.virtual import in_virtual_time
+from tests.unit.daemon.test_cluster import Daemon
 
 EARLIER = ROOT / "tests/vectors/earlier"
 FIRST_KEY, SECOND_KEY = "AAECAwQFBgcICQoLDA0ODw==", "EBESExQVFhcYGRobHB0eHw=="
 AUTH_KEY = "secret"
-RECORDED_AT = {"0.2": 1798801098, "0.3": 1798954084, "0.4": 1799086504, "0.5": 1799409872}  # Each state's end.
+# The end of each state's recording.
+RECORDED_AT = {"0.2": 1798801098, "0.3": 1798954084, "0.4": 1799086504, "0.5": 1799409872, "0.6": 1799542397}
 
 
 def exit_status(line: str) -> int:
@@ -67,6 +74,7 @@ def test_every_setting_keeps_its_value(version):
         [one] = [one for one in config.handlers if one.once == job["name"]]
         assert (one.schedule, one.script) == (f"{job['schedule']} {job['timezone']}", job["run"])
         assert (one.user, [*one.needs], f"{one.timeout_s / 3600:g}h") == (job["user"], job["needs"], job["timeout"])
+        assert one.catch_up == job.get("catch_up", False)
     for section, content in sections.items():
         for index, table in enumerate(content if section in repeated else [content]):
             for key, written in table.items():
@@ -321,3 +329,61 @@ def test_the_mdns_names_the_silence_of_a_check_and_the_repeated_run_of_0_5_are_r
     assert (state.mdns_names, state.named, state.warnings) == (("shop",), (("127.243.226.98", 7946),), [])
     assert [(one.check, one.reason) for one in state.silences.values()] == [("smart", "new disk")]
     assert [(run.event.name, run.event.attempt) for run in state.events.runs] == [("import", 1799409906813)]
+
+
+def test_the_pause_the_outputs_and_the_failures_of_0_6_are_restored(lab, monkeypatch):
+    agent, before = node_of("0.6", lab, monkeypatch, age_s=600)
+    paused_at = before.silences["af4331de"].since
+    # For each trouble, the seconds from its start to the pause, and a part of its reason or advice.
+    expected = {
+        "web1/handler/deploy#1": (7, "deploy one, deploy 'two words';"),
+        "web1/handler/purge#1": (1, "purge cache;"),
+        "web1/handler/member-join#1": (9, "status 4; members: web1, web2"),
+        "web1/check/raid_state:4d4d9d2a": (8, f"RAID: md0 [{'U' * 200}] is degraded"),
+        "/job/import": (7, "import one, import 'two words';"),
+        "/job/db_backup": (7, "failed with status 3"),
+    }
+
+    def restored_troubles():
+        found = {id: one for one in json.loads(agent.ctl("status", "--json")[1])["troubles"] for id in one["ids"]}
+        return found.keys() >= {*expected, "web1/handler/notify"} and found
+
+    troubles = wait_until(restored_troubles, "the troubles have their recorded IDs")
+    for id, (earlier_s, text) in expected.items():
+        since = datetime.fromisoformat(troubles[id]["since"]).timestamp()
+        assert paused_at - since == pytest.approx(earlier_s, abs=1.0), id
+        assert text in troubles[id]["reason"] + troubles[id]["advice"], id
+    assert "notify one, notify 'two words';" in troubles["web1/handler/notify"]["advice"]
+    followed_by_success = [id for id, one in troubles.items() if "an earlier run" in one["reason"]]
+    assert sorted(followed_by_success) == ["web1/handler/deploy#1", "web1/handler/notify"]
+    with agent.client() as client:
+        [pause] = client.silences()
+        assert (pause.id, pause.check, pause.reason) == ("af4331de", "pause:db_backup", "new disk")
+        assert {job.name: job.paused_until for job in client.jobs() if job.paused_until} == {
+            "db_backup": pytest.approx(paused_at + 30 * 86400, abs=1.0)
+        }
+        outputs = [client.job_output(name) for name in ("db_backup", "import")]
+    assert [(one.member, one.running, one.output.decode(), one.left_out) for one in outputs] == [
+        ("web1", False, "dumping\nZo\u00eb: no space\n", 0),
+        ("web1", False, "importing good\n", 0),
+    ]
+    assert not re.search(r"(?m)^\S+ (warning|error) .*(snapshot|state/)", agent.log_text())
+
+
+@in_virtual_time
+async def test_the_scripts_the_skipped_run_and_the_list_of_jobs_of_0_6_are_read():
+    engine = Daemon(MemoryNetwork(refuses=False), 1, ("127.0.0.1",), SerfConfig()).engine
+    keeper = JobKeeper(engine, "")
+    keeper.merge((EARLIER / "state/0.6/snapshot.jobs").read_bytes())
+    assert json.loads(keeper.encode().partition(b"\n")[0])[4] == {"db_backup": "0dbd"}
+    backup, rotation = keeper.state("db_backup"), keeper.state("rotate_logs")
+    assert [(one.script.member, one.script.checksum) for one in (backup, rotation)] == [
+        ("web1", "0dbd"),
+        ("web2", "9452"),
+    ]
+    [handler] = [one for one in load([str(EARLIER / "state/0.6.toml")]).handlers if one.once == "db_backup"]
+    assert script_checksum(handler) == "0dbd", "the same script would count as edited"
+    assert (rotation.has_skipped, rotation.skip.at, rotation.skip.member) == (True, 1799542200, "web2")
+    assert keeper.state("import").payloads.label == "import good"
+    web2 = SimpleNamespace(meta=replay((EARLIER / "state/0.6/snapshot").read_bytes()).tags["web2"])
+    assert [engine.node.jobs.lists.includes(web2, name) for name in ("rotate_logs", "db_backup")] == [True, False]

@@ -79,3 +79,22 @@ async def test_the_draft_of_0_4_is_sent_and_its_failed_job_only_gets_an_all_clea
         assert await sent(machine) == [(DRAFT_OF_0_4, state) for state in states]
         machine.engine.faults.clear("backup")
         assert await sent(machine) == [(JOB_OF_0_4, "over")]
+
+
+def test_each_fault_in_the_incidents_of_0_6_keeps_its_subject():
+    ledger = Ledger()
+    ledger.merge((STATE / "0.6" / LEDGER).read_bytes())
+    facts = {id: {fact.topic: fact.group for fact in one.facts} for id, one in ledger.incidents.items()}
+    assert {id: {topic: (one.since, one.job_state) for topic, one in some.items()} for id, some in facts.items()} == {
+        "e765f4eb5878f90a": {Topic("web1", "handler", place="purge#1"): (1799542384, "")},
+        "8f1b965e925725f9": {
+            Topic("web1", "handler", place="deploy#1"): (1799542378, ""),
+            Topic("web1", "handler", place="member-join#1"): (1799542376, ""),
+            Topic("web1", "handler", place="notify"): (1799542378, ""),
+            Topic("web1", "check", place="raid_state/4d4d9d2a"): (1799542377, ""),
+            Topic("web1", "check", place="raid_state/4d4d9d2a/critical"): (1799542377, ""),
+            Topic("", JOB, place="db_backup"): (1799542378, "failed"),
+            Topic("", JOB, place="import"): (1799542378, "failed"),
+            Topic("", JOB, place="rotate_logs"): (1799542200, "missed"),
+        },
+    }
