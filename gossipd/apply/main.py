@@ -174,7 +174,8 @@ def _install(changes: Changes) -> list[str]:
             swap_in("old", reversed([*enumerate(changes)]))
         except OSError as error:
             cleanup.pop_all()  # SWAP has the only copies of the old files.
-            sys.exit("\n".join([*lines, f"partly applied: the previous files cannot be restored: {error}"]))
+            lines.append(f"partly applied: the previous files cannot be restored from {SWAP.absolute()}: {error}")
+            sys.exit("\n".join(lines))
         with suppress(OSError):
             _run("gossipctl", "reload")
         raise NotApplied("the previous files were restored", *lines)
