@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from tempfile import TemporaryFile
 from typing import IO
 
 SHARED_MEMORY = "/dev/shm"
@@ -25,4 +24,6 @@ def _create() -> IO[bytes]:
     try:
         return open(os.memfd_create("gossipd"), "w+b")
     except (AttributeError, OSError):  # conda-forge's Python lacks the function, and a sandbox may forbid the call.
+        from tempfile import TemporaryFile  # It would add a tenth to the start of `gossipctl exec`.
+
         return TemporaryFile(dir=SHARED_MEMORY if os.access(SHARED_MEMORY, os.W_OK) else None)
