@@ -17,7 +17,7 @@ from gossipd.daemon.services.checks import CheckResult
 from gossipd.daemon.tasks import Tasks
 from gossipd.model.services.tags import TIMEOUT
 
-SLOW_SHARE = 0.25  # After this share of its timeout, a check is joined by the one that would confirm its failure.
+SLOW_SHARE = 0.2  # After this share of its timeout, a check is joined by the one that would confirm its failure.
 
 
 class OverlappingChecks:
