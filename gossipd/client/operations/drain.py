@@ -7,11 +7,11 @@ restart while they wait, so they take a function that connects to it instead of 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Collection, Sequence
 from enum import Enum, auto
 from random import sample
 from time import monotonic, sleep
+from typing import NamedTuple
 
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member, ServiceInstance
 from gossipd.client.calls import PING_QUERY
@@ -59,17 +59,15 @@ class DoubtCause(Enum):
     PING_UNANSWERED = auto()
 
 
-@dataclass(frozen=True, slots=True)
-class Doubt:
+class Doubt(NamedTuple):
     """Why other members may not know of the change."""
 
     cause: DoubtCause
-    pinged: list[str] = field(default_factory=list)  # for PING_UNANSWERED
+    pinged: Sequence[str] = ()  # for PING_UNANSWERED
     error: str = ""  # the daemon's error, for PING_REJECTED
 
 
-@dataclass(frozen=True, slots=True)
-class DrainResult:
+class DrainResult(NamedTuple):
     """The state of the node at the end of `drain` or `undrain`."""
 
     node: str
@@ -77,9 +75,9 @@ class DrainResult:
     doubt: Doubt | None
     is_alone: bool  # there are no other members, except those that have left
     obsolete: list[str]  # the names that are no services of the node, and whose drains were removed
-    not_up: list[str] = field(default_factory=list)  # the services for which `undrain` has waited in vain
+    not_up: Sequence[str] = ()  # the services for which `undrain` has waited in vain
     unsaved: str = ""  # why the daemon has not been able to save the change
-    shared: list[ServiceInstance] = field(default_factory=list)  # those that are also in use through another member
+    shared: Sequence[ServiceInstance] = ()  # those that are also in use through another member
 
 
 class TagsFull(GossipdError):
@@ -139,7 +137,7 @@ def undrain(
     with client:
         result = _read_result(client, daemon, names, is_sent, obsolete)
     not_up = [one.id for one in result.instances if one.name in awaited and one.state != ServiceState.UP]
-    return replace(result, not_up=not_up)
+    return result._replace(not_up=not_up)
 
 
 def _has_jobs(client: Client, daemon: DaemonState) -> bool:

@@ -108,7 +108,7 @@ def test_nothing_runs_without_the_name_of_one_job(ctl, daemon, words, status):
 
 
 def test_an_isolated_node_does_not_deny_that_a_job_exists(ctl, monkeypatch):
-    monkeypatch.setattr("gossipd.ctl.commands.jobs.doubt_about_list", lambda *_: "this node is isolated")
+    monkeypatch.setattr("gossipd.ctl.commands.job_actions.doubt_about_list", lambda *_: "this node is isolated")
     status, _, err = ctl("jobs", "run", "backup")
     assert status == 1 and "this node is isolated" in err
 
