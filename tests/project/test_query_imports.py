@@ -25,6 +25,7 @@ NEVER_AFTERWARDS = (
     f"{QUERY}.selection:",
     "gossipd.client.operations.targets:",
     "gossipd.client.filters:_is_valid",  # A renewed signature has the same filters as the first one.
+    "gossipd.base.memory_file:",  # If its fallback is needed, the first signature has needed it too.
     "gossipd.client.msgpack:",  # It does without the package if the import fails.
     "gossipd.client.calls:services",
     "gossipd.client.calls:drain",
