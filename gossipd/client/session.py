@@ -170,7 +170,6 @@ class Session:
             receiver.take(value)
             if isinstance(receiver, Records) and value.get("Type") == "done":
                 del self._streams[receiver.seq]  # the query has ended
-                receiver.wanted = False
 
     def _handle_header(self, header: Body) -> Reply | Records | None:
         """Match a header to its request. Return the receiver of the body that follows, or None if no body follows."""
