@@ -80,7 +80,7 @@ start() { systemd-run -q -u "$1" -p Restart=always -p RestartSec=0.2 -p StartLim
 start worker 'sleep 0.1'
 start limited 'exec sleep 99' -p RuntimeMaxSec=0.1
 start once 'mkdir /root/once || exec sleep 99; exit 1'
-start stopped 'exit 1'
+start stopped 'test -e /root/hold && touch /root/held && exec sleep 99; exit 1'
 start repaired 'test -e /root/repaired && exec sleep 99; sleep 0.2; exit 1' -p Restart=on-failure
 """
 
@@ -314,6 +314,8 @@ def test_a_crash_loop_is_reported_until_it_ends_and_other_restarts_are_not(boot,
     machine.wait("test $(sh /root/units | wc -l) -ge 2", SOON_S)
     for _ in range(10):
         assert machine.finish("sh /root/units") == (2, repaired + stopped)
+    machine.run("touch /root/hold")  # A stop that coincides with a crash would leave the unit failed.
+    machine.wait("test -e /root/held", SOON_S)
     assert machine.finish("systemctl stop stopped; sh /root/units") == (2, repaired)
     machine.run("touch /root/repaired")
     machine.wait("sh /root/units", SOON_S)
