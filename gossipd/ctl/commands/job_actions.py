@@ -3,28 +3,25 @@
 from __future__ import annotations
 
 import sys
-from time import time
 
 from gossipd.base.text import printable, to_text
 from gossipd.client.blocking import Client
 from gossipd.client.daemon_state import DaemonState
-from gossipd.client.operations.query_sender import invoking_user
 from gossipd.client.records import Job
 from gossipd.ctl.cli.arguments import Arguments, UsageError
-from gossipd.ctl.commands.silence import WAITING, read_length_s, report_change
 from gossipd.ctl.connection import connect
 from gossipd.ctl.list_doubts import doubt_about_list
-from gossipd.ctl.silences import describe_end
-from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, show, show_message, warn
 from gossipd.ctl.text.progress import Progress
-from gossipd.model.health.silences import PAUSE
-from gossipd.model.services.tags import ONCE_PREFIX
 
 
 def act(arguments: Arguments, action: str, names: list[str]) -> int:
     """Perform an action on the job that `names` has, and return the exit status."""
-    actions = {"run": _run_job, "output": _show_output, "pause": _pause, "resume": _resume}
+    actions = {"run": _run_job, "output": _show_output}
+    if action not in actions:
+        from gossipd.ctl.commands.job_pauses import pause, resume
+
+        actions = {"pause": pause, "resume": resume}
     if not any(names):
         raise UsageError(f"jobs {action} needs the name of a job. To see the names, run:", "gossipctl jobs")
     with connect(arguments) as client:
@@ -52,40 +49,6 @@ def _show_output(arguments: Arguments, client: Client, job: Job) -> int:
     elif not text:
         warn(f"the last run, on {result.member}, has written nothing")
     return Exit.OK
-
-
-def _pause(arguments: Arguments, client: Client, job: Job) -> int:
-    length_s = read_length_s(arguments, "jobs pause")
-    if not job.schedule:
-        raise CommandFailed(Exit.ERROR, f"the job {job.name} has no schedule, so stop what sends its event instead")
-    earlier = _pauses(client, job)
-    reason = arguments.text("reason").strip() or "no reason given"
-    with Progress(lambda: WAITING):
-        change = client.add_silence(length_s, reason, check=PAUSE + job.name, author=invoking_user())
-        for id in earlier:
-            client.end_silence(id)
-    text = f"paused the job {job.name} until {describe_end(change.silence, time())}"
-    code = report_change(arguments, change, text, "may still run the job")
-    if job.running_on:
-        warn(f"the run on {job.running_on} continues")
-    tag = ONCE_PREFIX + job.name
-    if runners := [one.name for one in client.members() if one.name in change.unsupported and tag in one.tags]:
-        warn(f"these members still run the job, because their gossipd is too old: {names_in_sentence(runners)}")
-        return Exit.PARTIAL
-    return code
-
-
-def _resume(arguments: Arguments, client: Client, job: Job) -> int:
-    with Progress(lambda: WAITING):
-        changes = [client.end_silence(id) for id in _pauses(client, job)]
-    if changes:
-        return report_change(arguments, changes[-1], f"resumed the job {job.name}", "may still skip its runs")
-    show_message(arguments, {"silence": None}, f"the job {job.name} is not paused\n")
-    return Exit.OK
-
-
-def _pauses(client: Client, job: Job) -> list[str]:
-    return [one.id for one in client.silences() if one.check == PAUSE + job.name]
 
 
 def _run_job(arguments: Arguments, client: Client, job: Job) -> int:
