@@ -127,6 +127,19 @@ async def test_one_failure_for_a_member_is_a_trouble_until_a_run_for_that_member
         assert not await one.run(changed("web1", "web2"))
 
 
+@pytest.mark.parametrize("handler", [ON_USER, JOB])
+@in_virtual_time
+async def test_a_trouble_dates_from_the_first_failure_in_a_row_also_after_a_restart(bench, handler):
+    for _ in range(2):
+        async with bench(handler) as one:
+            for _ in range(3):
+                await one.run(deploy(b"a"), script=FAILS, wait_s=100)
+        async with bench(handler) as one:
+            (trouble,) = one.engine.faults.troubles()
+            assert one.engine.clock() - trouble.since == pytest.approx(301, abs=5)
+            assert not await one.run(deploy(b"a"))
+
+
 @in_virtual_time
 async def test_a_handler_with_once_names_its_members_too(bench):
     async with bench(replace(ON_MEMBERS, once="job")) as one:
