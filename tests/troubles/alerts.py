@@ -233,6 +233,13 @@ INCIDENTS = {
     ),
     "silence": (silence, DB_LOST),
 }
+# A crash loop outlasts its outage by about 30 s, so an update about the outage is due shortly before the all-clear, or
+# becomes part of it.
+POSSIBLE_UPDATES = {"crash loop": "Trouble: g1: gossipd keeps ending unexpectedly and being restarted; db is available"}
+
+
+def message_subjects(mails: list[str]) -> list[str]:
+    return [message_from_string(mail)["Subject"] for mail in mails]
 
 
 def run_incident(name: str) -> list[str]:
@@ -248,8 +255,11 @@ def run_incident(name: str) -> list[str]:
         time.sleep(2 * FIRST_CHECK_S)
         happen(site)
         site.wait_for_mail(len(expected))
+        if message_subjects(site.mails())[1:2] == [POSSIBLE_UPDATES.get(name)]:
+            expected = [expected[0], POSSIBLE_UPDATES[name], *expected[1:]]
+            site.wait_for_mail(len(expected))
         mails = site.mails()
-        subjects = [message_from_string(mail)["Subject"] for mail in mails]
+        subjects = message_subjects(mails)
         assert len(subjects) == len(expected) and all(map(fnmatch, subjects, expected)), "\n".join(mails)
         assert not any("internal error" in agent.log_text() for agent in site.agents.values()), lab.logs()
         return mails
