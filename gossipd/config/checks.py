@@ -15,7 +15,7 @@ class Check:
     """One [[check]] table."""
 
     name: str
-    run: str  # a command for /bin/sh -c
+    run: str  # as a handler's script
     user: str = ""  # empty means the daemon's own user
     interval_s: float = 60.0
     timeout_s: float = 30.0

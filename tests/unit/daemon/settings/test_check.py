@@ -74,6 +74,7 @@ def test_a_redirection_that_the_shell_would_misread_is_reported_wherever_it_is(t
     bash = write(tmp_path / "bash", "#!/bin/bash\na &>b", 0o700)
     text = '[join]\nseeds = ["exec:/bin/true &>b"]\n[[service]]\nname = "web"\nport = 80\nrun = "a &>b"\n'
     text += "".join(f'[[handler]]\nrun = "{run}"\n' for run in ("a &>b", "bash -c 'a &>b'", script, longer, bash))
+    text += '[[check]]\nname = "bash"\nrun = "#!/bin/bash\\na &>b"\n'
     owners = [warning.partition(" has &>")[0].rpartition(": ")[::2] for warning in warnings(tmp_path, text)]
     assert [what if what == script else owner for owner, what in owners] == [
         "handler a &>b",
