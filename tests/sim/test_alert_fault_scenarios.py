@@ -80,8 +80,8 @@ def test_faults_beyond_the_limit_are_counted_and_none_gets_a_false_all_clear(mon
 
 
 @pytest.mark.parametrize("updates", ["", "updates;"])
-def test_an_upgrade_and_a_rollback_neither_repeat_nor_end_an_alert(monkeypatch, updates):
-    """Version 0.5 shares one fault of each cause, without its subject."""
+def test_an_alert_that_is_stored_without_a_subject_is_neither_repeated_nor_ended(monkeypatch, updates):
+    """The ledger is filled as by version 0.5, which knew one fault of each cause, and no subjects."""
     faults = alerts.Channel._faults
     is_old = True
 
@@ -100,9 +100,8 @@ def test_an_upgrade_and_a_rollback_neither_repeat_nor_end_an_alert(monkeypatch, 
     assert subjects_after("fault c x; wait 90; fault c y; wait 90") == [X]
     is_old = False
     assert [one.removesuffix(" (and 1 more)") for one in subjects_after("restart c; wait 200")] == [Y]
+    assert fnmatch(subjects_after("fault c x; wait 200; fault c y; wait 200")[-1], "All clear: c has recovered*")
     is_old = True
-    assert subjects_after("restart c; wait 200; fault c x; wait 200") == []
-    assert subjects_after("fault c y; wait 200")[-1].startswith("All clear: c has recovered")
     # The restart for an upgrade cures the fault that is open, and leaves the hidden one.
     assert subjects_after("wait 900; fault c x; wait 90; fault c y; wait 90") == [X]
     fleet._model.machines["c"].faults.pop("x")

@@ -77,7 +77,7 @@ def merged_facts(*sources: Iterable[Fact]) -> tuple[Fact, ...]:
 
 
 def _precedence(copy: Incident) -> tuple[object, ...]:
-    """Return a sort key. A copy that has passed through version 0.5 may lack some faults."""
+    """Return a sort key. All members must use the same one, or their ledgers would not converge."""
     return copy.revision, not copy.facts, copy.version, len(copy.facts), copy.facts
 
 

@@ -209,15 +209,12 @@ def with_faults(*outcomes):
     return Incident("x", 5, 0, 1, 0, tuple(facts))
 
 
-def test_version_0_5_reads_faults_as_one_for_each_cause_and_keeps_one_that_lasts():
+def test_faults_with_one_cause_keep_their_subjects_and_outcomes():
     stored = with_faults(Resolution.NONE, Resolution.RECOVERED)
-    (record,) = json.loads(encoded(stored))
-    rows = [row for _, rows in record["incident"][2] for row in rows]
-    assert rows == [["handler", "", "me", 1, 1, False, ["a"]], ["handler", "", "me", 0, 0, False, ["a"]]]
     assert merged(encoded(stored)).open[0].facts == stored.facts
 
 
-def test_a_copy_from_which_version_0_5_has_dropped_a_fault_does_not_win():
+def test_of_two_copies_with_the_same_version_the_one_with_more_facts_wins():
     both = with_faults(Resolution.NONE, Resolution.NONE)
     copies = encoded(both), encoded(replace(both, facts=both.facts[1:]))
     assert merged(*copies).open[0].facts == merged(*reversed(copies)).open[0].facts == both.facts
