@@ -84,15 +84,12 @@ class HandlerNotes:
 
 
 def _fields_of(note: Note) -> dict[str, object]:
-    rows = {name: [name, failure.outcome, failure.at, failure.ltime] for name, failure in note.failures.items()}
     return {
         "events": note.identity.events,
         "script": note.identity.script,
         "alerts": note.alerts_key,
         "earlier": note.earlier_scripts,
-        "failures": [row for name, row in rows.items() if not note.failures[name].runs.members],
-        # Version 0.5 would take these for user events, and never end them.
-        "members": [row for name, row in rows.items() if note.failures[name].runs.members],
+        "failures": [[name, failure.outcome, failure.at, failure.ltime] for name, failure in note.failures.items()],
         "runs": {name: failure.runs for name, failure in note.failures.items()},
         "starts": {name: failure.first_at for name, failure in note.failures.items()},
         "unsaved": note.unsaved,
@@ -109,7 +106,7 @@ def _read_note(fields: dict[str, Any]) -> Note:
             runs=runs.get(name, FailedRuns()),
             first_at=read_number(fields.get("starts", {}).get(name, 0), SECONDS_MAX),
         )
-        for name, outcome, at, ltime in fields["failures"] + fields.get("members", [])
+        for name, outcome, at, ltime in fields["failures"] + fields.get("members", [])  # Version 0.6 stores both.
     }
     return Note(
         Identity(_text(fields["events"]), _text(fields["script"])),

@@ -180,7 +180,7 @@ async def test_a_failure_for_a_member_counts_although_its_handler_was_edited_dur
             one.dispatcher.replace([replace(ON_MEMBERS, timeout_s=timeout_s)])
         assert (await one.run(wait_s=10))[0].endswith("; members: web2")
     (stored,) = json.loads((tmp_path / "snapshot.handlers").read_text().splitlines()[-1])["handlers"]
-    assert (stored["failures"], len(stored["members"])) == ([], 1)  # Version 0.5 reads only the first.
+    assert len(stored["failures"]) == 1
 
 
 @pytest.mark.parametrize("handler", [JOB, replace(JOB, unique=True)])
