@@ -17,8 +17,7 @@ from pathlib import Path
 from gossipd.model.members.shutdowns import NO_SHUTDOWN, Shutdown, ShutdownState
 from gossipd.model.members.stops import StopKind
 
-# The last one is a script from the manual of 0.5, which stops the daemon a few seconds before it reboots.
-_REBOOT_UNITS = {b"reboot.target", b"kexec.target", b"soft-reboot.target", b"gossipd-reboot.service"}
+_REBOOT_UNITS = {b"reboot.target", b"kexec.target", b"soft-reboot.target"}
 SHUTDOWN_AGE_MAX_S = 300.0  # An earlier stop of timers.target had another cause.
 SCHEDULE_PATH = "/run/systemd/shutdown/scheduled"  # It exists from `shutdown +1` until the end, or until `shutdown -c`.
 QUEUED_PATH = "/run/gossipd.shutdown"  # This must match systemd/gossipd-shutdown.service.

@@ -90,7 +90,6 @@ SHUTDOWN = OWN_JOB + "371 shutdown.target    start waiting\n"
     [
         (OWN_JOB, "daemon"),
         (OWN_JOB + "7 shutdown.target stop waiting\n8 no-reboot.target start waiting\n", "daemon"),
-        (OWN_JOB + "9 gossipd-reboot.service start running\n", "reboot"),
         *((f"{SHUTDOWN}368 {name}.target start waiting\n", "reboot") for name in ("reboot", "kexec", "soft-reboot")),
         *((f"{SHUTDOWN}368 {name}.target start waiting\n", "poweroff") for name in ("poweroff", "halt", "exit")),
         ("", ""),
