@@ -52,5 +52,5 @@ def test_whatever_a_query_may_import_later_is_loaded_before_it_is_sent(entry, vi
     ] == []
 
 
-def test_status_wait_of_0_5_finds_what_it_imports_after_an_upgrade():
+def test_status_wait_of_0_6_finds_what_it_imports_after_an_upgrade():
     assert callable(import_module("gossipd.ctl.service_failure").service_failure)

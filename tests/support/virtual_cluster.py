@@ -100,7 +100,7 @@ class Cluster:
         """Add a job, or change these fields of its record."""
         new = {"Name": name, "State": "not run", "Members": 1, "Overdue": 0, "Started": 0, "StartedOn": ""}
         new |= {"Succeeded": 0, "SucceededOn": "", "Failed": 0, "FailedOn": "", "Failure": ""}
-        new |= {"RunningOn": "", "Schedule": "", "Timezone": "", "NextRun": 0}
+        new |= {"RunningOn": "", "Schedule": "", "Timezone": "", "NextRun": 0, "PausedUntil": 0}
         self.after(after_s, lambda: self.jobs.setdefault(name, new).update(fields))
         self.sleep(0)
 

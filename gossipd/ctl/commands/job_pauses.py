@@ -10,11 +10,9 @@ from gossipd.client.records import Job
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.commands.silence import WAITING, read_length_s, report_change
 from gossipd.ctl.silences import describe_end
-from gossipd.ctl.text.names import names_in_sentence
 from gossipd.ctl.text.output import CommandFailed, Exit, show_message, warn
 from gossipd.ctl.text.progress import Progress
 from gossipd.model.health.silences import PAUSE
-from gossipd.model.services.tags import ONCE_PREFIX
 
 
 def pause(arguments: Arguments, client: Client, job: Job) -> int:
@@ -31,10 +29,6 @@ def pause(arguments: Arguments, client: Client, job: Job) -> int:
     code = report_change(arguments, change, text, "may still run the job")
     if job.running_on:
         warn(f"the run on {job.running_on} continues")
-    tag = ONCE_PREFIX + job.name
-    if runners := [one.name for one in client.members() if one.name in change.unsupported and tag in one.tags]:
-        warn(f"these members still run the job, because their gossipd is too old: {names_in_sentence(runners)}")
-        return Exit.PARTIAL
     return code
 
 

@@ -45,7 +45,7 @@ class CheckReports:
         if reply is None or reply.is_busy:
             raise CommandError(f"{name} does not respond by TCP, or is busy")
         if not reply.handler:
-            raise CommandError(f"{name} runs Serf, or a version of gossipd without checks")
+            raise CommandError(f"{name} runs Serf, which has no checks")
         try:
             return [_read_report(row) for row in json.loads(reply.ledger)]
         except JSON_ERRORS:
@@ -74,8 +74,7 @@ def _row(report: CheckReport, length_max: int) -> list[object]:
 
 
 def _read_report(row: Any) -> CheckReport:
-    name, state, text, last_run, is_trouble, expires, *more = row
-    last_failure, failure = more[:2] or (0, "")  # The member may run version 0.5.
+    name, state, text, last_run, is_trouble, expires, last_failure, failure, *_ = row
     return CheckReport(
         printable(read_text(name, TEXT_BYTES_MAX)),
         CheckState(state),

@@ -16,7 +16,7 @@ from typing import NamedTuple
 CANNOT_FOLLOW = "it runs an earlier gossipd, or its handler has no signers"
 """The error for a member that does not offer the output of running commands. Clients stop asking such a member.
 
-Those of version 0.5 compare the whole text. It is not displayed.
+They compare the whole text, so it must not change. It is not displayed.
 """
 
 JOB_OUTPUT_BYTES_MAX = 128 << 10  # This much is kept of the end of a job's output.

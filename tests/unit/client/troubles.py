@@ -35,12 +35,15 @@ def trouble_record(cause, members=(), ago_s=0, reason="", advice=(), *, plural="
         "Unchecked": False,
         "Check": "",
         "CheckState": "",
+        "Subjects": [],
+        "State": "",
+        "Starts": {},
     }
 
 
 def check_trouble(name="disks", state="critical", text="/var 97% full", member="beta", ago_s=0):
     record = trouble_record("check", [member], ago_s, f"check {name} is {state}: {text}")
-    return record | {"Check": name, "CheckState": state}
+    return record | {"Check": name, "CheckState": state, "State": state}
 
 
 def outages(count):
@@ -52,7 +55,7 @@ def outages(count):
 
 def a_health(*records, failed=(), members=3, left=None, cluster=""):
     body = {"Cluster": cluster, "Node": "alpha", "Members": members, "Failed": list(failed), "Troubles": records}
-    return Health(body | {"Left": left or {}, "CanCheck": True, "Silences": [], "Secondhand": [], "Jobs": []})
+    return Health(body | {"Left": left or {}, "Silences": [], "Secondhand": [], "Jobs": []})
 
 
 def a_report(*records, members_needed=0, **health):

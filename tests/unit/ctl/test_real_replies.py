@@ -39,7 +39,7 @@ from tests.unit.daemon.rpc.test_backend import a_quiet_backend
 from tests.unit.daemon.test_invitations import machines
 
 HANDLERS = tuple(parse_handler_spec("user=true"))
-UNREAD = {"CanCheck", "Acked", "Answered", "ProtocolCur", "ProtocolMax", "ProtocolMin", "Seq"}  # No record has these.
+UNREAD = {"Acked", "Answered", "ProtocolCur", "ProtocolMax", "ProtocolMin", "Seq"}  # No record has these.
 LINES = [
     ("silence add --all --for 1h --reason x", "SILENCE-CHANGE", 0),
     ("silence add --check disks --for 1h --reason x", "SILENCE-CHANGE", 0),

@@ -38,7 +38,7 @@ from gossipd.model.services.tags import NAME_LENGTH_MAX
 
 STORED = b"\x01"
 PAUSED = b"\x02"
-"""The response of a node that has the record, and of one that also follows it as a pause, which 0.5 does not."""
+"""The responses of a node that has the record. Version 0.6 accepts only the second one for the pause of a job."""
 SYNCS_PER_JOIN = 4
 """How many nodes, on average, start a push/pull with a member that joins during a silence."""
 SYNCS_PER_S = 1.0
@@ -99,16 +99,13 @@ class Silencer(Component):
     def _send(self, silence: Silence, id: int, now: float, out: list[Effect]) -> None:
         """Send a record to all members, including this node, and reply when they have answered."""
         confirmed: dict[str, None] = {}
-        stored: set[str] = set()
 
         def on_response(answer: QueryAnswer, now: float, out: list[Effect]) -> None:
-            if answer.payload == _confirmation(silence):
+            if answer.payload in (STORED, PAUSED):
                 confirmed[answer.source] = None
-            elif answer.payload == STORED:
-                stored.add(answer.source)
 
         def on_end(outcome: QueryOutcome, now: float, out: list[Effect]) -> None:
-            unsupported = stored.union(outcome.acked).difference(confirmed)
+            unsupported = set(outcome.acked).difference(confirmed)
             failed = set(self._roster.departures.failed).difference(confirmed, unsupported)
             # Just after a start, the members in the snapshot may well be up, but they are no recipients yet.
             restored = self._roster.departures.restored_members()

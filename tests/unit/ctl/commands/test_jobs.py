@@ -8,7 +8,7 @@ import pytest
 
 from gossipd.daemon.rpc.commands import COMMANDS
 from tests.support.screens import assert_screen
-from tests.unit.daemon.rpc.fakes import NEW_JOB, WEEKDAYS, a_job, a_member
+from tests.unit.daemon.rpc.fakes import NEW_JOB, WEEKDAYS, a_job
 
 NOW = 1_700_003_700
 
@@ -122,7 +122,7 @@ def test_screen_of_the_output_of_a_job(transcript, daemon):
     assert_screen("jobs/output", text + transcript("jobs output backup", columns=80))
 
 
-def test_a_pause_replaces_the_earlier_one_of_its_job_and_names_the_runners_that_ignore_it(ctl, daemon):
+def test_a_pause_replaces_the_earlier_one_of_its_job(ctl, daemon):
     backend, changes = daemon.backend, []
     pauses = [backend.alerts.SILENCE | {"Id": name, "Check": f"pause:{name}"} for name in ("backup", "report")]
 
@@ -136,10 +136,6 @@ def test_a_pause_replaces_the_earlier_one_of_its_job_and_names_the_runners_that_
     assert ctl("jobs", "pause", "backup", "--for", "3h")[0] == 0
     added, ended = changes
     assert (added.check, added.length_s, ended.silence_id) == ("pause:backup", 10800, "backup")
-    backend.member_list[1] = a_member("beta", 12, tags={"once:backup": "yes"})
-    backend.members_version += 1
-    status, _, err = ctl("jobs", "pause", "backup", "--for", "3h")
-    assert status == 4 and err.endswith("too old: beta\n")
     assert "job backup (paused)" in ctl("silence", "list")[1]
 
 

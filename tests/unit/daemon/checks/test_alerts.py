@@ -256,7 +256,7 @@ async def test_the_checks_of_a_member_that_cannot_be_asked_are_an_error(tmp_path
     async with check_cluster(tmp_path) as cluster:
         cluster.live[2].engine.node.ledger_exchange.responders.clear()
         await cluster.kill(3)
-        for name, error in ("n2", "without checks"), ("n3", "does not respond"), ("n4", "no member"):
+        for name, error in ("n2", "has no checks"), ("n3", "does not respond"), ("n4", "no member"):
             with pytest.raises(CommandError, match=error):
                 await cluster.live[1].reports.of(name)
         await trio.sleep(60)

@@ -87,7 +87,7 @@ def test_the_health_reply_dates_its_troubles_by_the_wall_clock():
     body = backend.health_body()
     (trouble,) = body.pop("Troubles")
     assert body.pop("Silences") == body.pop("Secondhand") == body.pop("Jobs") == []
-    assert body == {"Cluster": "prod", "Node": "ann", "Members": 3, "Failed": ["bea"], "Left": {}, "CanCheck": True}
+    assert body == {"Cluster": "prod", "Node": "ann", "Members": 3, "Failed": ["bea"], "Left": {}}
     assert (trouble["Cause"], trouble["Since"], trouble["Reason"]) == ("down", 1002.0, "silent")
 
 

@@ -73,7 +73,7 @@ def test_a_full_member_can_announce_every_state_and_drain(is_managed):
     assert packed > len(SEEDS) / 4
 
 
-def test_what_version_0_2_could_announce_stays_visible_to_it_during_any_drain():
+def test_plain_tags_that_fit_stay_visible_to_serf_during_any_drain():
     for rng in map(Random, SEEDS):
         names, managed = draw_services(rng, rng.choice((1, 2, 5)), is_plain=True)
         longest = with_reason(managed, "x" * 8)
