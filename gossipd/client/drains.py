@@ -1,5 +1,8 @@
 """The rules of a drain: which tags it changes, and what the node must announce afterwards.
 
+The drain of the machine and that of each service are independent. A service's drain ends only by its name, because it
+may keep a standby out of use.
+
 `Client.drain` and `undrain` apply these rules in a row. `operations/drain.py` applies them with waiting in between.
 """
 
@@ -7,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
+from shlex import join
 
 from gossipd.client.services import services_in
 from gossipd.errors import CommandError
@@ -58,9 +62,9 @@ def tags_to_set(tags: Mapping[str, str], names: Collection[str]) -> dict[str, st
 
 
 def tags_to_delete(tags: Mapping[str, str], names: Collection[str]) -> list[str]:
-    """Return the keys of the `tags` that hold the named drains, or else all. Raises UnknownServices or StillDrained."""
+    """Return the `tags` with the named drains, or the machine's. Raises UnknownServices or StillDrained."""
     services = services_in(tags)
-    drains = _drains_in(tags)
+    drains = drains_in(tags)
     is_machine_drained = tags.get(DRAIN_ALL) == YES
     if names or not is_machine_drained:
         _require_known(names, [*services, *obsolete_drains(tags)])
@@ -68,11 +72,20 @@ def tags_to_delete(tags: Mapping[str, str], names: Collection[str]) -> list[str]
         raise StillDrained(
             stuck,
             "the whole machine is drained, so one service cannot be undrained; nothing was changed. "
-            "To undrain all services, run:",
+            "To end the machine's drain, run:",
             "gossipctl undrain",
         )
-    keys = [DRAIN_PREFIX + name for name in drains if name in names or not names]
-    return [*keys, DRAIN_ALL] if is_machine_drained and not names else keys
+    if names:
+        return [DRAIN_PREFIX + name for name in drains if name in names]
+    if drains and not is_machine_drained:  # A script that expects these drains to end must not carry on.
+        raise StillDrained(drains, *describe_remaining("the machine is not drained, so nothing was changed", drains))
+    return [DRAIN_ALL] if is_machine_drained else []
+
+
+def describe_remaining(outcome: str, names: Collection[str]) -> tuple[str, str]:
+    """Return the `outcome` of an `undrain` with the drains that it has left, and the command that ends those."""
+    text = f"{outcome}; still drained by name: {', '.join(names)}. To end that, run:"
+    return text, join(["gossipctl", "undrain", *names])
 
 
 def verify_drained(tags: Mapping[str, str], names: Collection[str]) -> list[str]:
@@ -86,13 +99,14 @@ def verify_drained(tags: Mapping[str, str], names: Collection[str]) -> list[str]
 
 
 def verify_undrained(tags: Mapping[str, str], names: Collection[str]) -> list[str]:
-    """Return the named services, or else all. Raises StillDrained if `tags` announce one of them as drained."""
-    services = {name: service for name, service in services_in(tags).items() if name in names or not names}
+    """Return the named services, or else those without a drain of their own. Raises StillDrained if one is drained."""
+    expected = names or services_in(tags).keys() - drains_in(tags)
+    services = {name: service for name, service in services_in(tags).items() if name in expected}
     stuck = [name for name, service in services.items() if service.state is ServiceState.DRAINED]
     if not stuck:
         return list(services)
     subject = f"still drained: {', '.join(stuck)}"
-    if tags.get(DRAIN_ALL) == YES or set(stuck) & set(_drains_in(tags)):
+    if tags.get(DRAIN_ALL) == YES or set(stuck) & set(drains_in(tags)):
         raise StillDrained(stuck, f"{subject}, because another client has drained again")
     assignments = " ".join(f"{SERVICE_PREFIX}{name}={services[name].port}" for name in stuck)
     raise StillDrained(
@@ -105,10 +119,10 @@ def verify_undrained(tags: Mapping[str, str], names: Collection[str]) -> list[st
 def obsolete_drains(tags: Mapping[str, str]) -> list[str]:
     """Return the names that have a drain tag of their own, although the node has no such service."""
     services = services_in(tags)
-    return [name for name in _drains_in(tags) if name not in services]
+    return [name for name in drains_in(tags) if name not in services]
 
 
-def _drains_in(tags: Mapping[str, str]) -> list[str]:
+def drains_in(tags: Mapping[str, str]) -> list[str]:
     """Return the names that have a drain tag of their own."""
     keys = [key for key, value in tags.items() if key.startswith(DRAIN_PREFIX) and value == YES]
     return sorted(key.removeprefix(DRAIN_PREFIX) for key in keys)

@@ -16,7 +16,14 @@ from typing import NamedTuple
 from gossipd.client.blocking import Client, ClientError, ConnectionLost, Member, ServiceInstance
 from gossipd.client.calls import PING_QUERY
 from gossipd.client.daemon_state import DaemonState
-from gossipd.client.drains import obsolete_drains, tags_to_delete, tags_to_set, verify_drained, verify_undrained
+from gossipd.client.drains import (
+    drains_in,
+    obsolete_drains,
+    tags_to_delete,
+    tags_to_set,
+    verify_drained,
+    verify_undrained,
+)
 from gossipd.client.operations.reconnection import reconnect
 from gossipd.client.serf_errors import are_tags_full, is_broadcast_timeout
 from gossipd.client.services import list_instances, services_in
@@ -76,6 +83,7 @@ class DrainResult(NamedTuple):
     is_alone: bool  # there are no other members, except those that have left
     obsolete: list[str]  # the names that are no services of the node, and whose drains were removed
     not_up: Sequence[str] = ()  # the services for which `undrain` has waited in vain
+    remaining: Sequence[str] = ()  # the drains of services that an `undrain` without names has left
     unsaved: str = ""  # why the daemon has not been able to save the change
     shared: Sequence[ServiceInstance] = ()  # those that are also in use through another member
 
@@ -113,31 +121,28 @@ def drain(connect: Callable[[], Client], names: Collection[str], wait_s: float, 
 def undrain(
     connect: Callable[[], Client], names: Collection[str], wait_s: float, observer: DrainObserver
 ) -> DrainResult:
-    """End the named drains, or else all, and wait up to `wait_s` seconds until none of those services is down.
+    """End the named drains, or else the machine's, and wait up to `wait_s` seconds until those services are up.
 
-    Without names, only the services that were drained count. If there was no drain, all do, so that repeating an
-    `undrain` that has failed does not turn it into a success. Raises UnknownServices, StillDrained,
-    DaemonStopped or ClientError.
+    It also waits if there was no drain, so that repeating an `undrain` that has failed does not turn it into a success.
+    Raises UnknownServices, StillDrained, DaemonStopped or ClientError.
     """
     with connect() as client:
         tags = DaemonState(client.stats()).tags
         deleted = tags_to_delete(tags, names)
         observer.on_changing_tags()
         is_sent = _change_tags(client, {}, deleted)
-        verify_undrained(DaemonState(client.stats()).tags, names)
-    drained = [name for name, service in services_in(tags).items() if service.state is ServiceState.DRAINED]
-    awaited = names or (drained if deleted else list(services_in(tags)))
+        awaited = verify_undrained(DaemonState(client.stats()).tags, names)
     deadline = monotonic() + wait_s
     while (time_left_s := deadline - monotonic()) > 0 and (down := _services_down(connect, awaited)):
         observer.on_services_down(down)
         sleep(min(POLL_INTERVAL_S, time_left_s))
     observer.on_verifying()
-    obsolete = [name for name in obsolete_drains(tags) if name in names or not names]
+    obsolete = [name for name in obsolete_drains(tags) if name in names]
     client, daemon = _connect_again(connect)
     with client:
         result = _read_result(client, daemon, names, is_sent, obsolete)
     not_up = [one.id for one in result.instances if one.name in awaited and one.state != ServiceState.UP]
-    return result._replace(not_up=not_up)
+    return result._replace(not_up=not_up, remaining=[] if names else drains_in(daemon.tags))
 
 
 def _has_jobs(client: Client, daemon: DaemonState) -> bool:

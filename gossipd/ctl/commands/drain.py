@@ -11,7 +11,7 @@ from shlex import join
 from gossipd.base.text import printable
 from gossipd.client.blocking import ConnectionLost, TimedOut
 from gossipd.client.daemon_state import DaemonState
-from gossipd.client.drains import NotDrained, StillDrained, UnknownServices
+from gossipd.client.drains import NotDrained, StillDrained, UnknownServices, describe_remaining
 from gossipd.client.operations.drain import (
     DaemonStopped,
     Doubt,
@@ -92,12 +92,14 @@ def _drain(arguments: Arguments, names: list[str]) -> int:
 
 
 def _undrain(arguments: Arguments, names: list[str]) -> int:
-    """End the named drains or all, wait until those services are up, and return the exit status."""
+    """End the named drains or the machine's, wait until those services are up, and return the exit status."""
     wait_s = arguments.seconds("wait", UNDRAIN_WAIT_S, minimum=0.0)
     result = _run_operation(arguments, names, wait_s)
     lines = [f"removed the drain of {name}, which is not a service of this node" for name in result.obsolete]
     lines += [f"{one.id} is {describe_state(one.state, one.reason)} on {result.node}" for one in result.instances]
     _show(result, lines or ["undrained; this node has no services"], arguments)
+    if result.remaining:
+        warn(*describe_remaining("the machine's drain has ended", result.remaining))
     if late := result.not_up:
         warn(f"undrained, but not up after {wait_s:g} s: {', '.join(late)}; for advice, run:", "gossipctl status")
     if result.doubt:
@@ -168,6 +170,7 @@ def _show(result: DrainResult, lines: list[str], arguments: Arguments) -> None:
     """Write `lines`, or the DRAIN object of docs/json.md, and warn if the change is not on the disk."""
     record = {
         "services": [instance_json(instance) for instance in result.instances],
+        "remaining": result.remaining,
         "doubt": _describe_doubt(result.doubt) if result.doubt else None,
     }
     show_message(arguments, record, "".join(f"{printable(line)}\n" for line in lines))

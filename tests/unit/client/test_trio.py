@@ -112,7 +112,9 @@ def test_services_are_drained_and_undrained_and_a_refusal_is_a_client_error(daem
     async def main():
         async with Client(daemon.path) as client:
             assert (await client.drain("web"), tags.get("drain:web")) == (["web"], "yes")
-            assert (await client.undrain(), tags.get("drain:web")) == (["web"], None)
+            await client.drain()
+            assert (await client.undrain(), tags.get("drain"), tags.get("drain:web")) == ([], None, "yes")
+            assert (await client.undrain("web"), tags.get("drain:web")) == (["web"], None)
             with pytest.raises(ClientError, match="^this node has no service named 'db'$"):
                 await client.drain("db")
 
