@@ -72,6 +72,11 @@ def format_duration(seconds: float) -> str:
     return f"{total_s}s"
 
 
+def format_age(seconds: float, may_be_older: bool) -> str:
+    """Format how long something has been so, as a lower bound if its start is not known."""
+    return ("at least " if may_be_older else "") + format_duration(seconds)
+
+
 def rfc3339(moment: float) -> str:
     """Format the Unix time `moment` as an RFC 3339 timestamp in UTC, with milliseconds."""
     seconds, milliseconds = divmod(int(moment * 1000), 1000)

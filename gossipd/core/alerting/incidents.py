@@ -34,6 +34,7 @@ class Reported(NamedTuple):
     unnamed: int = 0  # The number of further members.
     job_state: str = ""  # That of the trouble.
     ids: tuple[str, ...] = ()  # Those of the troubles. They are not recorded.
+    may_be_older: bool = False  # The troubles may have begun before `since`.
 
     @property
     def services_down(self) -> tuple[str, ...]:

@@ -84,6 +84,7 @@ class Member:
     reason: str = ""  # The reason for the current state, as text for display.
     cause: Cause | None = None  # The cause of the failure, if the member was declared dead.
     back_by: float = -math.inf  # If the member announced a stop, the time by which it should have restarted.
+    watched_since: float = math.inf  # When this process found the member, or last saw it return or restart.
     table: MemberTable | None = None  # The table that holds this record.
     place: int = 0  # The index in `table.up`.
     round: int = 0  # The latest round of probes that includes this member.
@@ -156,6 +157,13 @@ class Member:
     def announced_stop(self) -> bool:
         """True if the member announced that it was stopping and has not come back since."""
         return self.back_by > -math.inf
+
+    @property
+    def may_be_older(self) -> bool:
+        """True if the member was found in its present state, which may thus have begun before `since`."""
+        if self.status is Status.ALIVE:
+            return self.returned == -math.inf and self.changed <= self.since
+        return not self.incarnation
 
     @property
     def is_up(self) -> bool:

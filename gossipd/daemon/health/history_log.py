@@ -7,7 +7,8 @@ from collections.abc import Iterable
 
 import trio
 
-from gossipd.base.text import format_duration
+from gossipd.base.text import format_age, format_duration
+from gossipd.core.ages import may_be_older
 from gossipd.core.serf.shared_log import LogEntry
 from gossipd.core.serf.snapshot.restored_state import RestoredState
 from gossipd.core.serf.tags import decode_services
@@ -36,7 +37,7 @@ class HistoryLog:
         self._engine = engine
         self._catalog = catalog
         self._services = services
-        self._outages: dict[str, float] = {}  # When each began, by service.
+        self._outages: dict[str, tuple[float, bool]] = {}  # By service: its start, and whether it may be older.
         self._earlier_outages = _outages_in(restored) if restored else set()  # Their start is not known here.
         self._silences = self._active_silences()
         engine.node.host.shared_log.listeners.append(_log_entry)
@@ -90,14 +91,15 @@ class HistoryLog:
                 text = f"{service} has been removed"
             else:
                 continue
-            since = self._outages.pop(service, now)
-            duration = "" if service in self._earlier_outages else f", after {format_duration(now - since)}"
+            since, is_bound = self._outages.pop(service, (now, False))
+            duration = "" if service in self._earlier_outages else f", after {format_age(now - since, is_bound)}"
             self._earlier_outages.discard(service)
             fields = {"GOSSIPD_SERVICE": service, "GOSSIPD_TROUBLE_ID": trouble_id("", history.OUTAGE, service)}
             _log(history.OUTAGE_OVER, serving[:NAMES_MAX], text + duration, logging.INFO, **fields)
         for service, trouble in (outages or {}).items():
             if service not in self._outages and len(self._outages) < OUTAGES_MAX and not self._is_starting(service):
-                self._outages[service] = trouble.since if len(trouble.services) == 1 else now
+                since = trouble.since if len(trouble.services) == 1 else now
+                self._outages[service] = since, may_be_older(self._engine.node, trouble)
                 text = self._describe_outage(service, trouble)
                 fields = {
                     "GOSSIPD_SERVICE": service,

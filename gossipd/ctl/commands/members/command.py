@@ -219,8 +219,9 @@ def _table_cells(members: list[Member], wide: bool) -> tuple[list[str], list[lis
     for member in members:
         row = [printable(member.name), member.address, printable(member.shown_status), tags_text(member.tags)]
         if wide:
+            bound = ">=" if member.may_be_older else ""  # Scripts split the row at spaces.
             row[3:] = [
-                "-" if member.since is None else format_duration(now - member.since),
+                "-" if member.since is None else bound + format_duration(now - member.since),
                 "-" if member.incarnation is None else str(member.incarnation),
                 "-" if member.rtt_s is None else f"{member.rtt_s * 1000:.1f}ms",
                 str(member.protocol[2]),
@@ -250,6 +251,7 @@ def member_json(member: Member) -> dict[str, object]:
         "protocol": {"min": lowest, "max": highest, "version": current},
         "state": member.state,
         "since": None if member.since is None else rfc3339(member.since),
+        "may_be_older": member.may_be_older,
         "reason": member.reason,
         "stop": member.stop,
         "incarnation": member.incarnation,

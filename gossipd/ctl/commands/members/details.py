@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from time import time
 
-from gossipd.base.text import display_width, format_duration, printable
+from gossipd.base.text import display_width, format_age, printable
 from gossipd.client.blocking import Member
 from gossipd.ctl.cli.arguments import Arguments
 from gossipd.ctl.connection import is_local_daemon
@@ -40,7 +40,7 @@ def format_fields(heading: list[str], row: list[str], member: Member, width: int
 
 def format_details(member: Member, arguments: Arguments) -> str:
     """Format the reason for a member's state and, if the daemon is local, its recent events from the journal."""
-    duration = "" if member.since is None else f" for {format_duration(time() - member.since)}"
+    duration = "" if member.since is None else f" for {format_age(time() - member.since, member.may_be_older)}"
     text = fit_prose(f"\n{member.shown_status}{duration}: {printable(member.reason or 'no reason known')}\n")
     if not is_local_daemon(arguments):
         return text

@@ -35,7 +35,7 @@ TAG_LENGTH_MIN = 4  # A shorter value, such as a number, may be in a text by cha
 ON_PURPOSE = "to allow that, run it once with --allow-empty"
 
 # These are worth a new record only if the text changes.
-_VOLATILE = dict.fromkeys(("since", "rtt_ms", "incarnation", "state", "reason"))
+_VOLATILE = dict.fromkeys(("since", "may_be_older", "rtt_ms", "incarnation", "state", "reason"))
 
 
 class Safeguard:

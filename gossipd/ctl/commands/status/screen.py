@@ -197,11 +197,12 @@ def _name_lines(names: list[str], room: Room) -> tuple[list[str], bool]:
 def _duration(group: TroubleGroup[Trouble], now: float) -> str:
     """Return how long the troubles have lasted, as in "(for 25s)", or "" if they were detected only just now."""
     age = format_duration(now - group.since)
+    lasted = "for at least" if any(one.may_be_older for one in group.troubles) else "for"
     if group.latest - group.since > LENGTH_MAX_S:
-        return f"(for {format_duration(now - group.latest)} to {age})"
+        return f"({lasted} {format_duration(now - group.latest)} to {age})"
     if group.cause == TroubleCause.OWN_OVERLOAD:  # The overload is over, and its reason says how long it lasted.
         return f"({age} ago)"
-    return f"(for {age})" if now - group.since >= 1 else ""
+    return f"({lasted} {age})" if now - group.since >= 1 else ""
 
 
 def _advice_lines(advice: Advice, columns: int, indent: str) -> list[str]:

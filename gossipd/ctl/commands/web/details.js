@@ -80,7 +80,7 @@ function placePopover() {
 
 function detailsView(cluster, doubt) {
   const {member, inTable} = view.selected,
-    {name, state, reason, address, since, troubles, earlier} = member,
+    {name, state, reason, address, since, may_be_older, troubles, earlier} = member,
     {now} = cluster;
   const field = (label, ...content) => h("div", {key: label}, h("dt", {}, label), h("dd", {}, ...content));
   return h(
@@ -114,7 +114,7 @@ function detailsView(cluster, doubt) {
         mark(state),
         h("b", {class: state}, state === "trouble" ? "alive" : state),
         since !== null && ` since ${formatMoment(since, now)}`,
-        since !== null && h("span", {class: "dim"}, ` · ${formatDuration(now - since)}`),
+        since !== null && h("span", {class: "dim"}, ` · ${formatAge(now - since, may_be_older)}`),
         reason && h("div", {class: "dim"}, printable(reason)),
       ),
       troubles.length > 0 &&
@@ -176,13 +176,13 @@ function detailsView(cluster, doubt) {
   );
 }
 
-function memberTroubleView(cluster, {group, reason, since, advice}, position) {
+function memberTroubleView(cluster, {group, reason, since, may_be_older, advice}, position) {
   const size = cluster.groupsById.get(group)?.members.length; // the group of a member that is gone may be gone too
   return h(
     "div",
     {key: `${group} ${position}`}, // a check may have several troubles in one group
     printable(reason),
-    h("span", {class: "dim"}, " · ", groupTime({since}, cluster.now)),
+    h("span", {class: "dim"}, " · ", groupTime({since, may_be_older}, cluster.now)),
     size > 1 && h("span", {class: "dim"}, ` · one of ${pluralize(size, "member")}`),
     adviceView(advice),
   );

@@ -39,8 +39,10 @@ const isLengthKnown = (start, end, overBy) =>
 function formatLength(start, end, overBy) {
   const isKnown = isLengthKnown(start, end, overBy);
   if (end - start < SECOND) return isKnown ? "less than a second" : "";
-  return `${isKnown ? "" : "at least "}${formatDuration(end - start)}`;
+  return formatAge(end - start, !isKnown);
 }
+
+const formatAge = (duration, isLowerBound) => `${isLowerBound ? "at least " : ""}${formatDuration(duration)}`;
 
 function formatClock(time) {
   const date = new Date(time);

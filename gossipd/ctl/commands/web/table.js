@@ -64,8 +64,9 @@ function leadingTags({groups}) {
 
 function rowView(cluster, member, index, leading, isSelected) {
   const {name, state, troubles} = member;
-  const since = (state === "trouble" && cluster.groupsById.get(troubles[0].group)?.since) || member.since;
-  const age = state !== "alive" && since !== null ? formatDuration(cluster.now - since) : "";
+  const {since, may_be_older} = (state === "trouble" && cluster.groupsById.get(troubles[0].group)) || member;
+  const bound = may_be_older ? "≥" : ""; // the column has no room for words
+  const age = state !== "alive" && since !== null ? bound + formatDuration(cluster.now - since) : "";
   const tags = member.tags.map(([key, value]) => tagText(key, value)),
     lead = leading.find(tag => tags.includes(tag));
   return h(

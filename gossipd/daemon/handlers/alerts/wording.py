@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from time import localtime, strftime
 from typing import NamedTuple
 
-from gossipd.base.text import format_duration, printable, rfc3339
+from gossipd.base.text import format_age, format_duration, printable, rfc3339
 from gossipd.core.alerting.descriptions import RECURS, Described, recorded_groups, with_observer
 from gossipd.core.alerting.incidents import Fact, Incident, Reported, Resolution
 from gossipd.core.alerting.messages import Message, State
@@ -86,7 +86,7 @@ def _alert(report: AlertReport, wall_time: float) -> tuple[str, list[str]]:
     lasting = {fact.topic for fact in report.incident.lasting}
     for group, details, topics, _ in report.groups:
         title = _title(group, report.node) + (" (already over)" if lasting.isdisjoint(topics) else "")
-        began = f"began {_clock(group.since)}, {format_duration(wall_time - group.since)} ago"
+        began = f"began {_clock(group.since)}, {format_age(wall_time - group.since, group.may_be_older)} ago"
         lines += _section(title, [began, *_all_names(group), *details])
     if report.incident.lasting:
         up = (f"{service} on {first_few(names)}" for service, names in report.available.items())
@@ -123,7 +123,7 @@ def _lateness(message: Message, ended: int | None, wall_time: float) -> tuple[st
 def _all_clear(report: AlertReport) -> tuple[str, list[str]]:
     """Return the summary and the lines of the last message of an incident."""
     began, ended = report.incident.began, _end_of(report)
-    duration = _at_most(report, report.incident.facts) + format_duration(ended - began)
+    duration = _qualifier(report, report.incident.facts) + format_duration(ended - began)
     outcomes = _outcomes(report)
     summary = _brief(outcomes, report.others, report) + ("" if report.others else _duration_of_named(report))
     lines = [*outcomes, *(_INDENT + line for group in report.resolved for line in _all_names(group)), ""]
@@ -146,7 +146,7 @@ def _duration_of_named(report: AlertReport) -> str:
             _, aspect, service, place = fact.topic
             kinds.setdefault((aspect in CONTACT or aspect, service, subject_of(place)), []).append(fact)
         if facts and all(_span_s(kind) >= _span_s(facts) - QUIET_S for kind in kinds.values()):
-            return f"; {what} lasted {_at_most(report, facts)}{format_duration(_span_s(facts))}"
+            return f"; {what} lasted {_qualifier(report, facts)}{format_duration(_span_s(facts))}"
     return ""
 
 
@@ -162,16 +162,19 @@ def _end_of(report: AlertReport) -> int:
     return max((fact.ended for fact in report.incident.facts), default=0)
 
 
-def _at_most(report: AlertReport, facts: Iterable[Fact]) -> str:
-    """Return the words that precede the duration of these facts, if their end may have been earlier."""
+def _qualifier(report: AlertReport, facts: Sequence[Fact]) -> str:
+    """Return the words that precede the duration of these facts, if their start or end may have been earlier."""
     last = max(facts, key=lambda fact: fact.ended, default=None)
-    return "at most " if last and last.topic in report.unseen_ends else ""
+    may_be_shorter = last is not None and last.topic in report.unseen_ends
+    if any(fact.group.may_be_older for fact in facts):
+        return "about " if may_be_shorter else "at least "
+    return "at most " if may_be_shorter else ""
 
 
 def _outage_times(report: AlertReport, facts: Iterable[Fact]) -> Iterator[str]:
     for fact in facts:
         if fact.topic.is_outage and fact.outcome is Resolution.RECOVERED and not fact.is_guess:
-            duration = _at_most(report, [fact]) + format_duration(fact.ended - fact.group.since)
+            duration = _qualifier(report, [fact]) + format_duration(fact.ended - fact.group.since)
             yield f"The outage of {fact.topic.service} lasted {duration}, until {_clock(fact.ended)}."
 
 
@@ -290,6 +293,7 @@ def _group_document(group: Reported, details: list[str]) -> dict[str, object]:
         "members": group.members,
         "services": group.services,
         "since": rfc3339(group.since),
+        "may_be_older": group.may_be_older,
         "reason": group.reason,
         "details": [*map(printable, details)],
     }

@@ -218,3 +218,11 @@ def test_of_two_copies_with_the_same_version_the_one_with_more_facts_wins():
     both = with_faults(Resolution.NONE, Resolution.NONE)
     copies = encoded(both), encoded(replace(both, facts=both.facts[1:]))
     assert merged(*copies).open[0].facts == merged(*reversed(copies)).open[0].facts == both.facts
+
+
+def test_an_unseen_start_is_kept_even_beside_a_copy_that_has_passed_through_version_0_6():
+    groups = {name: Reported("disk", (name,), (), 5, "full", may_be_older=name == "b") for name in "ab"}
+    facts = tuple(Fact(Topic(name, "disk"), group, "me") for name, group in groups.items())
+    stored = encoded(Incident("x", 5, 0, 1, 0, facts))
+    earlier = stored.replace(b',"may_be_older":[1]', b"")
+    assert earlier != stored and merged(stored, earlier).open[0].facts == merged(earlier, stored).open[0].facts == facts

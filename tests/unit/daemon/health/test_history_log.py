@@ -65,11 +65,19 @@ async def running(tags, restored=None):
 @in_virtual_time
 async def test_an_outage_has_one_start_and_one_end_whatever_its_reasons(logged):
     async with running(UP) as run:
+        await trio.sleep(10)  # What begins soon after a start may be older.
         for tags in (DOWN, {"service:db": "80:down:timeout"}, UP):
             await run(SetTags(tags))
         begun, over = logged()
         assert begun == "outage n1: db is down: connection refused; no instance is up"
         assert over.startswith("outage-over db is available again on n1, after 2")
+
+
+@in_virtual_time
+async def test_an_outage_that_is_found_at_the_start_has_lasted_at_least_since_then(logged):
+    async with running(DOWN) as run:
+        await run(SetTags(UP))
+        assert logged()[1].startswith("outage-over db is available again on n1, after at least ")
 
 
 @pytest.mark.parametrize(

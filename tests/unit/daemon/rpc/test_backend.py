@@ -27,6 +27,7 @@ def a_quiet_backend() -> Backend:
     node.address = ("10.0.0.5", 7946)
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
     node.stats = lambda: {"members": "3"}
+    node.member = {}.get
     node.departures, node.jobs = Departures(), JobTable()
     engine = Fake(node=node, tags={"role": "web"}, port=Fake(counters={"c": 1}), counters={"a": 2})
     engine.clock, engine.wall = lambda: 7.5, lambda moment: moment + 1000

@@ -194,6 +194,7 @@ def test_the_own_view_shows_what_only_gossipd_knows():
         "Since": 1_700_000_010.0,
         "Reason": "beta: no ack",
         "RTT": 0.5,
+        "MayBeOlder": True,
     }
     assert names(client.ask(request, {"Status": "suspect"})) == ["gamma"]
     assert names(client.ask(request, {"Status": "alive"})) == ["alpha", "gamma"]

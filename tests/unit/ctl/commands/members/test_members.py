@@ -105,6 +105,7 @@ def test_json_has_every_key_with_serf_and_gossipd(ctl, daemon):
                 "protocol": {"min": 2, "max": 5, "version": 5},
                 "state": "suspect",
                 "since": "2023-11-14T21:13:20.000Z",
+                "may_be_older": True,
                 "reason": "beta: no ack",
                 "stop": None,
                 "incarnation": 7,

@@ -99,6 +99,12 @@ def test_a_title_says_how_long_its_troubles_have_lasted(cause, ages, duration):
     assert lines(*(trouble_record(cause, ["a"], age_s) for age_s in ages)) == [f"a: {cause}{duration}"]
 
 
+@pytest.mark.parametrize(("age_s", "duration"), [(20, "20s"), (131, "10s to 2m11s")])
+def test_a_title_says_at_least_if_one_of_its_troubles_may_be_older(age_s, duration):
+    found = trouble_record("disk", ["a"], 10) | {"MayBeOlder": True}
+    assert lines(found, trouble_record("disk", ["a"], age_s)) == [f"a: disk (for at least {duration})"]
+
+
 @pytest.mark.parametrize(
     ("names", "expected"),
     [

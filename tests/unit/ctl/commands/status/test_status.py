@@ -90,6 +90,7 @@ def test_the_status_as_json_has_the_values_of_the_daemon(ctl, daemon):
     assert troubles[1] == {
         "ids": ["web2/tcp/"],
         "starts": {"web2": "2027-01-15T07:59:35.000Z"},
+        "may_be_older": False,
         "cause": "tcp",
         "members": ["web2"],
         "services": [],
@@ -103,6 +104,7 @@ def test_the_status_as_json_has_the_values_of_the_daemon(ctl, daemon):
         "job": "",
     }
     assert groups[0] == {
+        "may_be_older": False,
         "services_down": [],
         "cause": "tcp",
         "members": ["web2", "web3"],
