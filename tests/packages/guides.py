@@ -31,8 +31,8 @@ REQUESTS = "for i in "  # a loop of requests, which runs during the commands tha
 OMITTED = "[...]"
 VARIES = {
     r"\b[A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d": "MOMENT",
-    r"\bfor (\d+[dhms])+": "for a while",
-    r"\b(\d+[dhms])+ ago\b": "a while ago",
+    r"\bfor (at least )?(\d+[dhms])+": "for a while",
+    r"\b(at least )?(\d+[dhms])+ ago\b": "a while ago",
     r"(?<=  )in (\d+[dhms])+(?=  )": "in a while",
     r"\[\d+\]": "[PID]",
     r"\d\d:\d\d:\d\d": "TIME",

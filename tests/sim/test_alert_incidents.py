@@ -330,10 +330,10 @@ def test_news_follows_30_seconds_after_an_update_whose_sender_still_held_it():
     assert ("instance", "d") in news.facts - back.facts and 30 <= news.at - back.at < 40
 
 
-@pytest.mark.parametrize(("wait_s", "durations"), [(45, ["1m45s"]), (200, [])])  # In 200 s, the removal is recorded.
+@pytest.mark.parametrize(("wait_s", "durations"), [(45, ["at least 1m45s"]), (200, [])])  # 200 s record the removal.
 def test_an_outage_does_not_last_until_a_dismissal_after_which_the_service_has_returned(wait_s, durations):
     late, *_ = mails_of(f"new a; wait 5; mail a; service a; wait 60; unlist a dismissal; wait {wait_s}; service a")
-    assert "web is available" in late["text"] and re.findall(r"outage of web lasted (\w+)", late["text"]) == durations
+    assert "web is available" in late["text"] and re.findall(r"outage of web lasted (.+?),", late["text"]) == durations
 
 
 def test_nor_does_a_later_all_clear_say_so():
