@@ -1,6 +1,6 @@
 """The rules of a drain: which tags it changes, and what the node must announce afterwards.
 
-The drain of the machine and that of each service are independent. A service's drain ends only by its name, because it
+The drain of the machine and that of each service are independent. The end of the former keeps the latter, because it
 may keep a standby out of use.
 
 `Client.drain` and `undrain` apply these rules in a row. `operations/drain.py` applies them with waiting in between.
@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
-from shlex import join
 
 from gossipd.client.services import services_in
 from gossipd.errors import CommandError
@@ -62,7 +61,10 @@ def tags_to_set(tags: Mapping[str, str], names: Collection[str]) -> dict[str, st
 
 
 def tags_to_delete(tags: Mapping[str, str], names: Collection[str]) -> list[str]:
-    """Return the `tags` with the named drains, or the machine's. Raises UnknownServices or StillDrained."""
+    """Return the `tags` with the named drains, or else the machine's, or else all.
+
+    Raises UnknownServices or StillDrained.
+    """
     services = services_in(tags)
     drains = drains_in(tags)
     is_machine_drained = tags.get(DRAIN_ALL) == YES
@@ -75,17 +77,9 @@ def tags_to_delete(tags: Mapping[str, str], names: Collection[str]) -> list[str]
             "To end the machine's drain, run:",
             "gossipctl undrain",
         )
-    if names:
-        return [DRAIN_PREFIX + name for name in drains if name in names]
-    if drains and not is_machine_drained:  # A script that expects these drains to end must not carry on.
-        raise StillDrained(drains, *describe_remaining("the machine is not drained, so nothing was changed", drains))
-    return [DRAIN_ALL] if is_machine_drained else []
-
-
-def describe_remaining(outcome: str, names: Collection[str]) -> tuple[str, str]:
-    """Return the `outcome` of an `undrain` with the drains that it has left, and the command that ends those."""
-    text = f"{outcome}; still drained by name: {', '.join(names)}. To end that, run:"
-    return text, join(["gossipctl", "undrain", *names])
+    if is_machine_drained and not names:
+        return [DRAIN_ALL]
+    return [DRAIN_PREFIX + name for name in drains if name in names or not names]
 
 
 def verify_drained(tags: Mapping[str, str], names: Collection[str]) -> list[str]:

@@ -247,8 +247,7 @@ def test_a_standby_stays_drained_through_the_maintenance_of_its_machine(lab):
     db2, lb = a_backend(lab, "db2", text), lab.gossipd("lb")
     lab.start_cluster(db2, lb)
     assert db2.ctl("drain", "--wait=0", "pg")[0] == db2.ctl("drain", "--wait=0")[0] == 0
-    for status in 0, 1:
-        code, _, errors = db2.ctl("undrain")
-        assert db2.members()["db2"].tags == {"drain:pg": "yes", "service:pg": "5432:drained", "service:web": "80"}
-        assert code == status and errors.endswith(" gossipctl undrain pg\n")
+    code, _, errors = db2.ctl("undrain")
+    assert db2.members()["db2"].tags == {"drain:pg": "yes", "service:pg": "5432:drained", "service:web": "80"}
+    assert code == 0 and errors.endswith(" gossipctl undrain pg\n")
     assert db2.ctl("undrain", "pg")[:2] == (0, "pg is up on db2\n")

@@ -28,7 +28,7 @@ from gossipd.client.operations.reconnection import reconnect
 from gossipd.client.serf_errors import are_tags_full, is_broadcast_timeout
 from gossipd.client.services import list_instances, services_in
 from gossipd.errors import GossipdError
-from gossipd.model.services.tags import DRAIN_ALL, JOBS_TAG, ONCE_PREFIX, YES, ServiceState
+from gossipd.model.services.tags import DRAIN_ALL, DRAIN_PREFIX, JOBS_TAG, ONCE_PREFIX, YES, ServiceState
 
 POLL_INTERVAL_S = 0.2  # how often `undrain` asks whether the services are up
 RESTART_WAIT_S = 10.0  # how long to wait for a daemon that restarts during the operation
@@ -121,23 +121,25 @@ def drain(connect: Callable[[], Client], names: Collection[str], wait_s: float, 
 def undrain(
     connect: Callable[[], Client], names: Collection[str], wait_s: float, observer: DrainObserver
 ) -> DrainResult:
-    """End the named drains, or else the machine's, and wait up to `wait_s` seconds until those services are up.
+    """End the drains that `tags_to_delete` chooses, and wait up to `wait_s` seconds until those services are up.
 
-    It also waits if there was no drain, so that repeating an `undrain` that has failed does not turn it into a success.
-    Raises UnknownServices, StillDrained, DaemonStopped or ClientError.
+    If there was no drain, all services count, so that repeating an `undrain` that has failed does not turn it into a
+    success. Raises UnknownServices, StillDrained, DaemonStopped or ClientError.
     """
     with connect() as client:
         tags = DaemonState(client.stats()).tags
         deleted = tags_to_delete(tags, names)
         observer.on_changing_tags()
         is_sent = _change_tags(client, {}, deleted)
-        awaited = verify_undrained(DaemonState(client.stats()).tags, names)
+        undrained = verify_undrained(DaemonState(client.stats()).tags, names)
+    drained = [name for name, service in services_in(tags).items() if service.state is ServiceState.DRAINED]
+    awaited = [name for name in undrained if names or not deleted or name in drained]
     deadline = monotonic() + wait_s
     while (time_left_s := deadline - monotonic()) > 0 and (down := _services_down(connect, awaited)):
         observer.on_services_down(down)
         sleep(min(POLL_INTERVAL_S, time_left_s))
     observer.on_verifying()
-    obsolete = [name for name in obsolete_drains(tags) if name in names]
+    obsolete = [name for name in obsolete_drains(tags) if DRAIN_PREFIX + name in deleted]
     client, daemon = _connect_again(connect)
     with client:
         result = _read_result(client, daemon, names, is_sent, obsolete)

@@ -11,7 +11,7 @@ from shlex import join
 from gossipd.base.text import printable
 from gossipd.client.blocking import ConnectionLost, TimedOut
 from gossipd.client.daemon_state import DaemonState
-from gossipd.client.drains import NotDrained, StillDrained, UnknownServices, describe_remaining
+from gossipd.client.drains import NotDrained, StillDrained, UnknownServices
 from gossipd.client.operations.drain import (
     DaemonStopped,
     Doubt,
@@ -92,14 +92,15 @@ def _drain(arguments: Arguments, names: list[str]) -> int:
 
 
 def _undrain(arguments: Arguments, names: list[str]) -> int:
-    """End the named drains or the machine's, wait until those services are up, and return the exit status."""
+    """End drains, wait until those services are up, and return the exit status."""
     wait_s = arguments.seconds("wait", UNDRAIN_WAIT_S, minimum=0.0)
     result = _run_operation(arguments, names, wait_s)
     lines = [f"removed the drain of {name}, which is not a service of this node" for name in result.obsolete]
     lines += [f"{one.id} is {describe_state(one.state, one.reason)} on {result.node}" for one in result.instances]
     _show(result, lines or ["undrained; this node has no services"], arguments)
-    if result.remaining:
-        warn(*describe_remaining("the machine's drain has ended", result.remaining))
+    if remaining := result.remaining:
+        text = f"still drained by name: {', '.join(remaining)}. To end that, run:"
+        warn(text, join(["gossipctl", "undrain", *remaining]))
     if late := result.not_up:
         warn(f"undrained, but not up after {wait_s:g} s: {', '.join(late)}; for advice, run:", "gossipctl status")
     if result.doubt:

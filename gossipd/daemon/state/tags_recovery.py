@@ -92,10 +92,9 @@ def recover_tags(
         outcome = "the tags that clients had set are lost"
     if is_drained(tags | managed) or any(has_drain(tags, name) for name in listed):
         outcome += ", and services stay drained"
+        advice = advise("if the tags are right and this machine should get traffic, run:", command("gossipctl undrain"))
     elif copy is not None and is_blank:
         return tags, None
-    if tags.get(DRAIN_ALL) == YES:
-        advice = advise("if the tags are right and this machine should get traffic, run:", command("gossipctl undrain"))
     else:
         advice = advise("any change of a tag rewrites the file; to see them, run:", command("gossipctl tags list"))
     return tags, Fault(TroubleCause.DISK, f"{path} damaged", f"{path} {damage}: {outcome}", advice)

@@ -278,22 +278,18 @@ def test_the_daemon_may_restart_for_up_to_ten_seconds(connect, tags, clock, oper
 # --- undrain ---
 
 
-def test_undrain_ends_the_named_drains_or_that_of_the_machine_and_leaves_other_tags(connect, backend, tags, clock):
+def test_undrain_ends_the_named_drains_or_else_that_of_the_machine_first_and_leaves_other_tags(
+    connect, backend, tags, clock
+):
     change(backend, {"drain:web": "yes", "drain:api": "yes", "drain:pipe": "clogged", "drain:old": "yes"})
     result = undrain(connect, ["web"], 60.0)
     assert (states(result), result.obsolete) == ({"web": "up"}, []) and {"drain:api", "drain:old"} < tags.keys()
     change(backend, {"drain": "yes"})
     result = undrain(connect, [], 60.0)
     assert (states(result), result.remaining, result.not_up) == ({"api": "drained", "web": "up"}, ["api", "old"], [])
-    assert undrain(connect, ["api", "old"], 60.0).obsolete == ["old"]
+    result = undrain(connect, [], 60.0)
+    assert (states(result), result.obsolete, result.remaining) == ({"api": "up", "web": "up"}, ["old"], [])
     assert (tags, clock.now) == (SERVICES | {"drain:pipe": "clogged"}, 0.0)
-
-
-@pytest.mark.parametrize("name", ["api", "absent"])
-def test_undrain_without_names_refuses_if_only_services_are_drained(connect, backend, tags, name):
-    change(backend, {f"drain:{name}": "yes"})
-    error = raised_by(StillDrained, undrain, connect, [], 0.0, pytest.fail)
-    assert (error.names, error.command, tags[f"drain:{name}"]) == ([name], f"gossipctl undrain {name}", "yes")
 
 
 def test_undrain_returns_as_soon_as_the_named_service_is_up(connect, backend, tags, clock):
@@ -315,7 +311,7 @@ def test_undrain_waits_for_the_last_of_its_services(connect, backend, tags, cloc
 
 
 def test_undrain_waits_no_longer_than_it_may(connect, backend, tags, clock):
-    change(backend, {"drain": "yes", "service:web": "8080:down:refused"})
+    change(backend, {"drain:web": "yes", "service:web": "8080:down:refused"})
     assert states(undrain(connect, [], 0.5)) == {"api": "up", "web": "down"}
     assert clock.now == pytest.approx(0.5)
 
@@ -349,9 +345,12 @@ def test_services_and_drains_are_reported_in_alphabetical_order(connect, backend
         assert client.drain(*names) == client.drain() == sorted(names)
     assert raised_by(StillDrained, undrain, connect, names, 0.0).names == sorted(names)
     assert undrain(connect, [], 0.0).remaining == [*sorted(names), "y", "z"]
+    assert undrain(connect, [], 0.0).obsolete == ["y", "z"]
 
 
-@pytest.mark.parametrize(("key", "names", "obsolete"), [("drain:old", ["old"], ["old"]), ("drain", [], [])])
+@pytest.mark.parametrize(
+    ("key", "names", "obsolete"), [("drain:old", ["old"], ["old"]), ("drain:old", [], ["old"]), ("drain", [], [])]
+)
 def test_a_machine_without_services_can_remove_its_drains(connect, backend, key, names, obsolete):
     tags = keep_tags(backend, {key: "yes"})
     result = undrain(connect, names, 60.0)
@@ -374,7 +373,6 @@ def test_the_client_rejects_an_unknown_service_and_stays_usable(connect, tags):
             assert str(raised_by(ClientError, call, "web", "wbe")) == "this node has no service named 'wbe'"
         assert tags == SERVICES
         assert (client.drain("web"), client.drain(), client.undrain()) == (["web"], ["api", "web"], ["api"])
-        assert str(raised_by(ClientError, client.undrain)).endswith(" gossipctl undrain web")
         assert (client.drain("web", "api"), client.undrain("web")) == (["api", "web"], ["web"])
 
 

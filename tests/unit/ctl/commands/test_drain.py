@@ -55,7 +55,7 @@ def test_the_time_to_wait_has_a_default(ctl, backend, tags, clock, monkeypatch, 
 def test_screen_of_drains(transcript, backend, tags):
     text = transcript("drain web", "undrain web", "drain --wait 0", "undrain web", "undrain")
     change(backend, {"drain:old": "yes", "drain:web": "yes", "service:web": "8080:down:refused"})
-    text += transcript("drain --wait 0", "undrain", "undrain", "undrain --wait 2 old web")
+    text += transcript("drain --wait 0", "undrain", "undrain --wait 2")
     change(backend, {"service:web": "8080:drained"})
     text += transcript("undrain web")
     change(backend, {"drain": "yes"}, SERVICES)
@@ -99,9 +99,9 @@ def test_screen_of_changes_that_others_may_not_know(transcript, backend, tags, m
 def test_screen_of_interrupted_drains(transcript, backend, tags, clock, monkeypatch):
     clock.on_sleep = lambda: change(backend, {}, ["drain:web"])
     text = transcript("drain api web", columns=60)
-    change(backend, {"service:web": "8080:down:refused"}, ["drain:api"])
+    change(backend, {"service:web": "8080:down:refused"})
     clock.on_sleep = raising(KeyboardInterrupt())
-    text += transcript("drain web", "undrain web", columns=60)
+    text += transcript("drain web", "undrain", columns=60)
     monkeypatch.setattr(operation, "reconnect", lambda *arguments: None)
     text += transcript("undrain", columns=60)
     for error, line in ((TimedOut("slow"), "drain"), (ConnectionLost("gone"), "undrain")):
@@ -137,7 +137,7 @@ def test_the_json_has_the_instances_and_the_doubt(ctl, backend, tags):
     assert [(one["name"], one["member"], one["state"]) for one in record["services"]] == [("web", "alpha", "drained")]
     assert record["doubt"] is None
     backend.numbers["isolated_s"] = "9"
-    assert json.loads(ctl("undrain", "web", "--json")[1])["doubt"] == "this node is isolated"
+    assert json.loads(ctl("undrain", "--json")[1])["doubt"] == "this node is isolated"
 
 
 @pytest.mark.parametrize(
@@ -158,12 +158,16 @@ def test_both_commands_need_the_permission_to_change_tags(ctl, backend, tags, tm
     assert tags == SERVICES
 
 
-@pytest.mark.parametrize(("drain", "status"), [("drain:api", 4), ("drain:old", 4), ("drain:web", 0)])
+@pytest.mark.parametrize(("drain", "status"), [("drain:api", 0), ("drain:old", 0), ("drain:web", 4), ("drain", 4)])
 def test_a_bare_undrain_waits_only_for_what_it_puts_back(ctl, backend, tags, clock, drain, status):
-    change(backend, {"service:web": "8080:down:refused", "drain": "yes", drain: "yes"})
-    code, out, _ = ctl("undrain", "--wait=1", "--json")
-    assert (code, clock.now) == (status, 1 if status else 0)
-    assert json.loads(out)["remaining"] == [drain.removeprefix("drain:")]
+    change(backend, {"service:web": "8080:down:refused", drain: "yes"})
+    code, out, _ = ctl("undrain", "--wait=1")
+    assert (code, clock.now) == (status, 1 if status else 0) and "web is down" in out
+
+
+def test_the_json_names_the_drains_that_remain(ctl, backend, tags):
+    change(backend, {"drain": "yes", "drain:web": "yes"})
+    assert json.loads(ctl("undrain", "--json")[1])["remaining"] == ["web"]
 
 
 def test_a_drain_says_that_another_member_announces_the_same_instance(transcript, backend, tags):
