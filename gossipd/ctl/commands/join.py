@@ -16,7 +16,8 @@ ADVICE = {
         "gossipctl invite",
     ),
     JoinFailure.ONLY_LOCAL_ENCRYPTED: (
-        "the other node has no encryption key, so it needs an invitation. If you trust it, run on this node:",
+        "the other node has no encryption key, so the new machine needs an invitation. "
+        "If you trust it, run on a member:",
         "gossipctl invite",
     ),
     JoinFailure.KEY_MISMATCH: (

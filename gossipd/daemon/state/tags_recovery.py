@@ -39,6 +39,7 @@ class EarlierRun(NamedTuple):
     tags: Mapping[str, str] | None = None  # The node published these last. None means that they are unknown.
     key_fingerprint: str = ""  # The node encrypted with this key.
     listed: Collection[str] = ()  # These services have come from `sources.directory`.
+    has_members: bool = False  # The node itself counts.
 
     @classmethod
     def of(cls, restored: RestoredState, name: str, listed: Collection[str] = ()) -> EarlierRun:
@@ -46,7 +47,8 @@ class EarlierRun(NamedTuple):
         # A line with damage of its own yields no tags.
         tags = decode_tags(meta) if meta else None
         has_happened = restored.is_damaged or restored.node is not None
-        return cls(has_happened, (tags or None) if restored.is_damaged else tags, restored.key_fingerprint, listed)
+        published = (tags or None) if restored.is_damaged else tags
+        return cls(has_happened, published, restored.key_fingerprint, listed, bool(restored.alive or restored.failed))
 
 
 def changed_by_clients(published: Mapping[str, str], configured: Mapping[str, str]) -> list[str]:

@@ -432,6 +432,19 @@ async def test_only_the_first_machine_of_a_cluster_generates_a_key():
         assert (accepted["Encrypted"], accepted["Members"]) == (False, 3)
 
 
+@pytest.mark.parametrize("keys", [(), (bytes(32),)], ids=["no key", "a generated key"])
+@in_virtual_time
+async def test_a_node_that_is_set_to_plaintext_invites_to_an_unencrypted_cluster(keys):
+    async with machines() as start:
+        one = start(1, keys=keys, verify_incoming=False, verify_outgoing=False)
+        two = start(2, keys=(bytes([2] * 32),))
+        await trio.sleep(1)
+        made = await one.invite()
+        accepted = await two.accept(made["Line"])
+        assert (made["NewKey"], made["Encrypted"]) == (False, False)
+        assert (accepted["Encrypted"], accepted["Members"], two.keys) == (False, 2, [])
+
+
 @in_virtual_time
 async def test_a_node_may_have_a_cluster_until_its_seeds_have_been_tried():
     """Otherwise a `members` handler that runs at start-up would write a file without members."""

@@ -32,8 +32,8 @@ class Service:
     def connect(self) -> Iterator[Client]:
         """Yield a client, first starting gossipd.service if no daemon runs, no address was given, and the user is root.
 
-        A service that was started here is stopped again if the body raises. Left running alone and without a key, the
-        daemon would admit any machine.
+        A service that was started here is stopped again if the body raises. Left running alone, the daemon would run
+        the cluster's jobs a second time.
         """
         try:
             client = connect(self._arguments)

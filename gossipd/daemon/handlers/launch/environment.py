@@ -31,7 +31,7 @@ SAFE_NAME = re.compile(r"(?!-)[^\x00-\x1f\x7f;&|<>()$`\\/]+")
 """This matches names that a careless script cannot execute, or mistake for an option or the path of another file."""
 _NOT_INHERITED = re.compile(
     rb"INVOCATION_ID|NOTIFY_SOCKET|JOURNAL_STREAM|LOG_NAMESPACE|CREDENTIALS_DIRECTORY|MAINPID|MANAGERPID.*"
-    rb"|SYSTEMD_EXEC_PID|(LISTEN|WATCHDOG|MEMORY_PRESSURE)_.*|GOSSIPD_HANDLERS|GOSSIPD_JOBS?|GOSSIPD_SIGNER"
+    rb"|SYSTEMD_EXEC_PID|(LISTEN|WATCHDOG|MEMORY_PRESSURE)_.*|GOSSIPD_(GENERATE_KEY|HANDLERS|JOBS?|SIGNER)"
 )
 """This matches the variables that systemd addresses to one process (systemd.exec(5)), and gossipd's own."""
 _VARIABLE_CHARACTERS = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_")

@@ -14,9 +14,13 @@ from gossipd.config.loader import load
 from gossipd.config.schema import Config
 from gossipd.config.serf_json import SETTING_BY_SERF_KEY
 from gossipd.ctl.main import main
+from tests.support.pages import block_of
 from tests.support.screens import assert_screen
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
+NO_KEY = (
+    "gossipctl: there is no key, so encryption is off. If you add one, remove verify_incoming and verify_outgoing\n"
+)
 EVERYTHING = {
     "node_name": 'n"1',
     "bind": "192.0.2.1:7000",
@@ -70,9 +74,17 @@ def loaded(path: Path, text: str) -> dict[str, object]:
     return plain(load([str(path)]))
 
 
+def without_encryption(path: Path) -> dict[str, object]:
+    """Return Serf's settings in `path`, together with those of the guide for an unencrypted cluster."""
+    own = path.with_name("encryption.toml")
+    own.write_text(block_of("encryption.md", "An unencrypted cluster", "toml"))
+    return plain(load([str(path), str(own)]))
+
+
 def plain(config: Config) -> dict[str, object]:
     """Return the settings as comparable dictionaries, without the notices about their files."""
-    sections = {field.name: getattr(config, field.name) for field in fields(config) if field.name != "notices"}
+    ignored = ("notices", "has_serf_files")
+    sections = {field.name: getattr(config, field.name) for field in fields(config) if field.name not in ignored}
     return {
         name: {field.name: getattr(section, field.name) for field in fields(section)}
         if hasattr(section, "__dataclass_fields__")
@@ -103,8 +115,11 @@ def plain(config: Config) -> dict[str, object]:
 )
 def test_the_converted_file_gives_the_same_settings(migrate, tmp_path, values):
     code, text, said = migrate(values)
-    assert (code, said) == (0, "")
-    assert loaded(tmp_path / "new.toml", text) == plain(load([str(tmp_path / "serf.json")]))
+    serf = tmp_path / "serf.json"
+    if values.keys() & {"encrypt_key", "keyring_file"}:
+        assert (code, said, loaded(tmp_path / "new.toml", text)) == (0, "", plain(load([str(serf)])))
+    else:
+        assert (code, said, loaded(tmp_path / "new.toml", text)) == (0, NO_KEY, without_encryption(serf))
 
 
 def test_every_serf_key_that_has_an_effect_is_covered():
@@ -139,14 +154,14 @@ def test_screen_of_a_conversion(transcript, tmp_path, monkeypatch, name, values)
 
 
 def test_settings_without_an_equivalent_do_not_prevent_the_conversion(migrate, tmp_path):
-    code, text, said = migrate({"enable_syslog": True, "statsd_addr": "h:1", "node_name": "ann"})
+    code, text, said = migrate({"enable_syslog": True, "statsd_addr": "h:1", "node_name": "ann", "encrypt_key": KEY})
     assert (code, len(said.splitlines()), loaded(tmp_path / "new.toml", text)["node"]["name"]) == (4, 2, "ann")
 
 
 def test_a_tags_file_remains_a_tags_file(migrate, tmp_path):
     path = tmp_path / "tags.json"
     path.write_text('{"role": "web"}')
-    code, text, said = migrate({"tags_file": str(path)})
+    code, text, said = migrate({"tags_file": str(path), "encrypt_key": KEY})
     assert (code, said) == (0, "") and f'tags_file = "{path}"' in text and "web" not in text
     assert loaded(tmp_path / "new.toml", text)["core"] == {"serf.tags": {"role": "web"}}
     assert migrate({"tags_file": str(path), "role": "db"})[::2] == (
@@ -170,7 +185,7 @@ def test_a_directory_is_merged_as_serf_merges_it(tmp_path, capsys):
     files = {
         "10.json": {"rpc_addr": "127.0.0.1:7400", "retry_join": ["192.0.2.8"], "role": "db", "node_name": "one"},
         "20.json": {"tags": {"role": "web", "zone": "x"}, "start_join": ["192.0.2.9"], "event_handlers": ["a.sh"]},
-        "25.json": {"retry_join": ["192.0.2.10"]},
+        "25.json": {"retry_join": ["192.0.2.10"], "encrypt_key": KEY},
         "30.json": {"event_handlers": ["b.sh"], "node_name": "two", "statsd_addr": "x", "tags": {"zone": "y"}},
         "40.conf": {"node_name": "not read"},
     }
@@ -190,11 +205,14 @@ def test_an_existing_snapshot_is_checked_and_reused(migrate, tmp_path):
         b"\nfailed: bea\nquery-clock: 3\ncoordinate: {}\n"
     )
     code, text, said = migrate({"snapshot_path": "/old"}, str(snapshot))
-    assert (code, said) == (0, "")
+    assert (code, said) == (0, NO_KEY)
     assert loaded(tmp_path / "new.toml", text)["snapshot"] == {"path": str(snapshot)}
     snapshot.write_bytes(b"{}\nclock: 7\n[]\n")
-    assert migrate({}, str(snapshot))[::2] == (4, "gossipctl: snap: 2 unknown lines, which gossipd will ignore\n")
-    assert len(migrate({"statsd_addr": "h:1"}, str(snapshot))[2].splitlines()) == 2
+    assert migrate({}, str(snapshot))[::2] == (
+        4,
+        f"{NO_KEY}gossipctl: snap: 2 unknown lines, which gossipd will ignore\n",
+    )
+    assert len(migrate({"statsd_addr": "h:1", "encrypt_key": KEY}, str(snapshot))[2].splitlines()) == 2
 
 
 @pytest.mark.parametrize(("size", "status"), [(2**16, 0), (2**16 + 1, 4)])

@@ -256,9 +256,9 @@ def test_this_node_is_not_reported_isolated_if_all_other_members_announced_a_sto
 def test_the_invitation_is_made_on_the_machine_that_has_the_clusters_key():
     (own_key,) = troubles(up=[], key_mismatches={OTHER_HOST: 990.0})
     assert own_key.reason == f"encryption key does not match that of {OTHER_HOST}"
-    assert (
-        own_key.advice
-        == f"if you trust {OTHER_HOST}, run there: gossipctl invite  # then run its output on this machine"
+    assert own_key.advice == (
+        f"if you trust {OTHER_HOST}, run there: gossipctl invite  # then run its output on this machine; "
+        "for an unencrypted cluster, you can instead set encryption.verify_incoming and verify_outgoing to false"
     )
     (other_key,) = troubles(key_mismatches={HOSTS["cal"]: 990.0}, failed=[member("cal", SILENT)])
     assert other_key.advice == (

@@ -192,6 +192,7 @@ def test_a_script_inherits_no_variable_that_is_meant_for_the_process_that_starts
     private = b"""
         INVOCATION_ID NOTIFY_SOCKET JOURNAL_STREAM LOG_NAMESPACE CREDENTIALS_DIRECTORY MAINPID MANAGERPID MANAGERPIDFDID
         SYSTEMD_EXEC_PID LISTEN_FDS WATCHDOG_USEC MEMORY_PRESSURE_WATCH GOSSIPD_HANDLERS GOSSIPD_SIGNER
+        GOSSIPD_GENERATE_KEY
     """.split()
     inherited = dict.fromkeys([b"PATH", b"LISTENER", b"MAINPID_FILE", b"APP_NOTIFY_SOCKET"], b"1")
     assert inheritable_variables(dict.fromkeys(private, b"1") | inherited) == inherited
