@@ -12,10 +12,13 @@ from pathlib import Path
 import pytest
 
 from tests.support.booted import BASE, OLDEST, Booted, Machine
+from tests.support.pages import block_of
 from tests.support.require import ROOT, need, need_netns, need_program
 
 WHAT = "packages and service on machines that boot"
 INSTALL = "apt-get install -y /root/gossipd_*.deb /root/python3-gossipd_*.deb"
+SHARED_KEY = "c2hhcmVkIGJ5IHRoZSB0ZXN0IG1hY2hpbmVzIG9ubHk="
+UNENCRYPTED = block_of("encryption.md", "An unencrypted cluster", "toml")
 API_WITH_LABELS = '[api]\n[[service]]\nname = "web"\nport = 7946\nlabels = ["traefik.enable=true"]\n'
 """Settings that start the API. The service uses the daemon's own port, so that it needs no server."""
 TOLERATES_SLOW_RESTARTS = "[swim]\nsuspicion_mult = 60\n"
@@ -103,7 +106,8 @@ def boot(packages: list[Path]) -> Iterator[Boot]:
 def cluster(installed: list[Path]) -> Iterator[Booted]:
     """Yield web1, web2 and web3, set up as an administrator would. Tests must leave all three alive.
 
-    Coalescing is off, so that a test does not see the delayed events of the previous one.
+    Coalescing is off, so that a test does not see the delayed events of the previous one. The cluster is
+    unencrypted, because tests send it pings of their own.
     """
     with Booted(["web1", "web2", "web3"], layers=installed) as network:
         for machine in network.machines.values():
@@ -111,9 +115,16 @@ def cluster(installed: list[Path]) -> Iterator[Booted]:
                 "/etc/gossipd/cluster.toml",
                 '[join]\nseeds = ["10.47.0.1", "10.47.0.2"]\n[serf]\ncoalesce_period = "0s"\n',
             )
+            machine.write("/etc/gossipd/encryption.toml", UNENCRYPTED)
             machine.run("systemctl enable --now gossipd")
         wait_until_whole(network)
         yield network
+
+
+def share_key(*machines: Machine) -> None:
+    """Give machines the same key, which they need to join each other without an invitation."""
+    for machine in machines:
+        machine.write("/etc/credstore/gossipd.key", SHARED_KEY, 0o600)
 
 
 def follow_events(machine: Machine, options: str) -> subprocess.Popen[str]:

@@ -3,7 +3,8 @@
 DIR has the Debian packages of that release, and dist/ the current ones. Four booted machines change their version one
 at a time, as docs/install.md says. Meanwhile, two balancers get requests, events flow, an alert is open, and a job and
 a signed command are running. Nothing of that may be lost or repeated, and the stored data must stay the same. The alert
-handler is edited before each change, without a reload.
+handler is edited before each change, without a reload. Before that, a cluster without a key has to stay together
+through the same changes, and to admit a new machine.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 
-from tests.packages.conftest import INSTALL, built_packages, wait_until_whole
+from tests.packages.conftest import INSTALL, UNENCRYPTED, built_packages, wait_until_whole
 from tests.packages.restarts import describe_load
 from tests.packages.website import BY_DNS, BY_RENDER, WITHIN_S, Site
 from tests.support.booted import Booted, Machine
@@ -171,19 +172,48 @@ def version_of(machine: Machine) -> str:
     return re.findall(r"\b\d+\.\d+\.\d{14}\b", machine.run("gossipctl info"))[0]
 
 
+def install_previous(machine: Machine) -> None:
+    """Install the previous release, and put the packages of both versions into /root/previous and /root/new."""
+    machine.write("/etc/apt/apt.conf.d/yes", 'APT::Get::Assume-Yes "true";\n')
+    machine.run(f"{INSTALL} && cd /root && mkdir previous new && mv *.deb previous")
+    for package in built_packages():
+        machine.copy(package, "/root/new")
+
+
+def check_unencrypted_cluster(previous: Path, upgrade: str, go_back: str) -> None:
+    """Switch a cluster without a key forth and back. web3 first starts with the new version, and generates a key."""
+    with Booted(["web1", "web2", "web3"], previous.glob("*gossipd_*.deb")) as network:
+        web1, web2, web3 = machines = [*network.machines.values()]
+        for machine in machines:
+            install_previous(machine)
+            machine.write("/etc/gossipd/cluster.toml", 'join.seeds = ["10.47.0.1"]\n')
+        for machine in web1, web2:
+            machine.run("systemctl enable --now gossipd")
+        for machine in web1, web2:
+            machine.run("gossipctl status --wait 1m --members 2")
+            machine.run(f"cd /root; {upgrade} && gossipctl status --wait 1m --members 2")
+            machine.run("test ! -e /var/lib/gossipd/keyring")
+        web3.run(f"cd /root; {upgrade} && systemctl enable --now gossipd")
+        web3.wait("gossipctl status | grep verify_outgoing", WITHIN_S)
+        web3.write("/etc/gossipd/encryption.toml", UNENCRYPTED)
+        web3.run("systemctl reload gossipd && gossipctl status --wait 2m --members 3")
+        for machine in machines:
+            machine.run(f"set -e; cd /root; {go_back}", within_s=2 * WITHIN_S)
+            wait_until_whole(network)
+    print("an unencrypted cluster stays together", flush=True)
+
+
 def main(previous: Path) -> int:
     go_back = block_of("install.md", "Go back to the previous version", "")
     switches = {
         "the upgrade": "apt install ./new/*.deb",
         "the rollback": go_back.replace("gossipctl status --wait 1m", ""),  # The open alert would make that fail.
     }
+    check_unencrypted_cluster(previous, switches["the upgrade"], go_back)
     has_failures = False
     with Booted([BY_DNS, "web1", "web2", BY_RENDER], previous.glob("*gossipd_*.deb")) as network:
         for machine in network.machines.values():
-            machine.write("/etc/apt/apt.conf.d/yes", 'APT::Get::Assume-Yes "true";\n')
-            machine.run(f"{INSTALL} && cd /root && mkdir previous new && mv *.deb previous")
-            for package in built_packages():
-                machine.copy(package, "/root/new")
+            install_previous(machine)
         cluster = Cluster(network)
         for title, command in switches.items():
             with cluster.site.under_load() as loads, cluster.open_alert():

@@ -7,6 +7,7 @@ from tests.support.booted import Booted
 
 ONE_KEY = "gossipctl keys list | grep -E '^[0-9a-f]{16}  3/3 +3/3'"
 WITHIN_S = 10.0
+KEYLESS = "GOSSIPCTL_RPC=/root/keyless.sock gossipctl"
 
 
 def test_three_commands_make_a_cluster_that_survives_a_power_cut_and_a_full_reboot(packages):
@@ -60,14 +61,28 @@ def test_an_overwritten_file_and_a_lost_keyring_are_reported_with_commands_that_
         assert "/etc/credstore/gossipd.key" in web2.run("apt-get purge -y gossipd 2>&1")
 
 
-def test_daemons_that_were_started_by_hand_are_enabled_and_return_after_a_power_cut(installed):
+def test_services_that_are_started_early_admit_nobody_until_an_invitation_joins_and_enables_them(installed):
     with Booted(["web1", "web2"], layers=installed) as network:
         web1, web2 = machines = [*network.machines.values()]
         for machine in machines:
             machine.run("systemctl start gossipd && ! systemctl is-enabled gossipd")
+        assert web1.run("gossipctl status --wait 30s") == "1 member, all is well\n"
+
+        web2.write("/root/keyless.toml", 'rpc.socket = "/root/keyless.sock"\n')
+        web2.run("systemd-run --unit keyless gossipd --config /root/keyless.toml --node keyless --bind 10.47.0.2:7000")
+        web2.wait(f"{KEYLESS} members", 30)
+        assert "the cluster is encrypted" in web2.run(f"! {KEYLESS} join 10.47.0.1")
+        assert "keyless" not in web1.run("gossipctl members")
+        web2.run("systemctl stop keyless")
+
+        web2.write("/etc/gossipd/cluster.toml", 'join.seeds = ["10.47.0.1"]\n')
+        web2.run("systemctl reload gossipd")
+        advice = web2.wait("gossipctl status | grep -A9 'key does not match that of 10.47.0.1'", 30)
+        assert "gossipctl invite" in advice
         invited = web1.run("gossipctl invite")
         accepted = web2.run(invited.strip().splitlines()[-1])
         assert "enabled gossipd at boot" in invited and "enabled gossipd at boot" in accepted, invited + accepted
+        assert web2.run("cat /var/lib/gossipd/keyring") == web1.run("cat /var/lib/gossipd/keyring")
         for machine in machines:
             machine.power_fails()
         for machine in machines:

@@ -126,7 +126,8 @@ def test_the_packages_own_test_passes(boot, installed):
 
 def test_debians_serf_joins_the_cluster_and_can_be_replaced_by_gossipd_serf(boot, packages):
     web1, old = boot("web1", "old")
-    web1.run(INSTALL + " && systemctl start gossipd")
+    web1.write("/root/serf.json", "{}")
+    web1.run(f"{INSTALL} && gossipctl migrate /root/serf.json >/etc/gossipd/50-serf.toml && systemctl start gossipd")
     old.write(
         "/etc/serf/serf.json",
         '{"retry_join": ["10.47.0.1"], "tags": {"role": "db"}, "snapshot_path": "/var/lib/serf.snapshot"}',

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from tests.bench.stand_in import StandIn
-from tests.packages.conftest import INSTALL, invocation
+from tests.packages.conftest import INSTALL, invocation, share_key
 from tests.support.paths import ROOT
 from tests.support.processes import wait_until
 from tests.support.slow import sized
@@ -171,6 +171,7 @@ def test_systemd_resolved_sends_only_the_two_zones_to_gossipd(machine):
 @pytest.mark.parametrize("resolver", ["systemd-resolved", *sized([], ["dnsmasq", "unbound"])])
 def test_an_application_loses_no_lookup_through_reboots_and_a_restart_of_gossipd(boot, installed, resolver):
     app, db = boot("app", "db", layers=installed)
+    share_key(app, db)
     db.write("/etc/gossipd/node.toml", 'node.tags."service:db" = "5432"')
     db.run("systemctl enable --now gossipd")
     copy_from_manual(app, "/etc/gossipd/dns.toml")

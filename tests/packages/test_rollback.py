@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from tests.packages.conftest import TOLERATES_SLOW_RESTARTS, invocation, wait_until_whole
+from tests.packages.conftest import TOLERATES_SLOW_RESTARTS, invocation, share_key, wait_until_whole
 from tests.packages.test_service import MEMBER_EVENTS
 from tests.support.booted import Booted
 from tests.support.pages import block_of, section_of
@@ -23,6 +23,7 @@ def test_rejected_settings_are_a_trouble_until_a_rollback_or_a_restart(installed
         for machine in (web1, web2):
             machine.write("/etc/gossipd/cluster.toml", '[join]\nseeds = ["10.47.0.1"]\n')
             machine.write("/etc/gossipd/swim.toml", TOLERATES_SLOW_RESTARTS)
+            share_key(machine)
             machine.run("systemctl enable --now gossipd")
         wait_until_whole(network)
         web1.write("/etc/gossipd/web.toml", service)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import gossipd
-from tests.packages.conftest import TOLERATES_SLOW_RESTARTS, invocation, wait_until_whole
+from tests.packages.conftest import TOLERATES_SLOW_RESTARTS, invocation, share_key, wait_until_whole
 from tests.packages.test_service import MEMBER_EVENTS
 from tests.support.booted import BASE, Booted, Machine
 from tests.support.processes import Watch
@@ -115,6 +115,7 @@ def cluster(packages: dict[str, list[Path]]) -> Iterator[Booted]:
             assert machine.output("systemctl is-active gossipd serf").split() == ["inactive", "inactive"]
             machine.write("/etc/gossipd/cluster.toml", '[join]\nseeds = ["10.47.0.1", "10.47.0.2"]\n')
             machine.write("/etc/gossipd/swim.toml", TOLERATES_SLOW_RESTARTS)
+            share_key(machine)
             machine.run("systemctl enable --now gossipd")
         wait_until_whole(network)
         yield network

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+from tests.packages.conftest import share_key
 from tests.support.processes import wait_until
 
 WITHIN_S = 30.0
@@ -32,6 +33,7 @@ UNITS = {
 
 def test_tunnels_stop_after_gossipd_but_neither_delay_its_start_nor_form_a_cycle(boot, installed):
     peer, web = boot("peer", "web", layers=installed)
+    share_key(peer, web)
     for machine in (peer, web):
         machine.write("/etc/gossipd/vpn.toml", SETTINGS)
     for name, text in UNITS.items():
