@@ -71,7 +71,7 @@ def test_services_that_are_started_early_admit_nobody_until_an_invitation_joins_
         web2.write("/root/keyless.toml", 'rpc.socket = "/root/keyless.sock"\n')
         web2.run("systemd-run --unit keyless gossipd --config /root/keyless.toml --node keyless --bind 10.47.0.2:7000")
         web2.wait(f"{KEYLESS} members", 30)
-        assert "the cluster is encrypted" in web2.run(f"! {KEYLESS} join 10.47.0.1")
+        assert "the cluster is encrypted" in web2.run(f"! {KEYLESS} join 10.47.0.1:7946")
         assert "keyless" not in web1.run("gossipctl members")
         web2.run("systemctl stop keyless")
 

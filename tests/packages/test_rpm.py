@@ -151,7 +151,7 @@ def test_an_upgrade_causes_no_event_and_removing_the_package_stops_the_service(c
     web2.wait("gossipctl members --status left | grep web1", 5)
     assert web1.output("pgrep -f bin/gossipd") == ""
     left = web1.run("find /etc /usr /run /var -xdev -name '*gossip*' -not -path '/run/systemd/*'").split()
-    assert sorted(left) == ["/etc/gossipd", "/var/lib/gossipd"]
+    assert sorted(left) == ["/etc/credstore/gossipd.key", "/etc/gossipd", "/var/lib/gossipd"]
 
     web2.run(
         "cp /usr/lib/systemd/system/gossipd-resolved.service /etc/systemd/system && systemctl enable gossipd-resolved"
