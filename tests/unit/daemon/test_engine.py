@@ -263,6 +263,7 @@ def test_the_status_line_shows_failed_members_and_isolation():
     backend = a_backend(engine)
     assert backend.health.status_line() == "2 members, no encryption key"
     engine.node.keyring = Keyring([bytes(16)])
+    engine.node.encrypts = True
     assert backend.health.status_line() == "2 members"
     engine.node.failed_names = ["web3"]
     engine.node.found = [Trouble("crash", ("web3",), 90.0, "gossipd is not running")]
