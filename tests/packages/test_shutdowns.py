@@ -31,10 +31,23 @@ touch /run/started.$1
 sleep 1000 &
 wait
 """
+# With nofail, a mount is not ordered before local-fs.target or remote-fs.target, and so not before any service.
+FSTAB = """/root/disk /srv/disk none bind,nofail
+/root/share /srv/share none bind,nofail,_netdev
+"""
+VOLUMES = ("disk", "share")
+UPLOADS = """for _ in $(seq 1000); do
+    mktemp -p /srv/disk && mktemp -p /srv/share && touch /run/started.uploads
+    sleep 0.2
+done
+"""
 STOPPING_ONCE = """#!/bin/sh
 if [ "$1" = is-system-running ] && rm /run/stopping; then echo stopping; else exec /bin/systemctl "$@"; fi
 """
 HANG = "[Service]\nType=oneshot\nExecStart=sleep 1000\n[Install]\nWantedBy=multi-user.target\n"
+# A container has no device units, so the mount waits for a service that never finishes its start.
+ABSENT_DEVICE = "[Unit]\nDefaultDependencies=no\n[Service]\nType=oneshot\nExecStart=sleep 1000\n"
+ABSENT_VOLUME = "/root/absent /srv/absent none bind,nofail,x-systemd.requires=absent.service\n"
 
 
 @pytest.fixture(scope="module", params=sized([BASE], [BASE, OLDEST]), ids=lambda system: system.name)
@@ -44,6 +57,9 @@ def whole_network(request, packages) -> Iterator[Booted]:
         lb.write("/etc/gossipd/alerts.toml", ALERTS)
         web1.write("/etc/gossipd/services.toml", SERVICES)
         web1.write("/root/witness", WITNESS)
+        web1.write("/root/uploads", UPLOADS)
+        web1.write("/etc/fstab", FSTAB)
+        web1.run("mkdir /{root,srv}/{disk,share} && systemctl daemon-reload && systemctl start /srv/disk /srv/share")
         web1.run(lb.run("gossipctl invite").strip().splitlines()[-1])
         yield network
 
@@ -56,16 +72,21 @@ def machines(whole_network: Booted) -> list[Machine]:
 
 
 def reboot_and_witness(lb: Machine, web1: Machine) -> None:
-    """Reboot, and check that a service and a scope outside multi-user.target stop only after their time is up."""
+    """Reboot, and check that a service, a scope and mounts that nothing else orders stop only after their time."""
     web1.run("systemd-run sh /root/witness service")
     web1.run("systemd-run systemd-run --scope sh /root/witness scope")  # Docker and Podman use scopes.
-    web1.wait("test -e /run/started.service -a -e /run/started.scope", WITHIN_S)
+    web1.run("systemd-run sh /root/uploads")
+    web1.wait("ls /run/started.{service,scope,uploads}", WITHIN_S)
     began_at = time.time()
     web1.output("systemctl reboot")
     wait_for_states(lb, web="shutdown", db="up")
     wait_until(web1.awaits_boot, "web1 shuts down", WITHIN_S)
     for kind in ("service", "scope"):
         assert (web1.root / f"root/stopped.{kind}").stat().st_mtime > began_at + FOLLOW_S
+    for volume in VOLUMES:
+        assert any((web1.root / "root" / volume).iterdir())
+        hidden_at = [upload.stat().st_mtime for upload in (web1.root / "srv" / volume).iterdir()]
+        assert not [at for at in hidden_at if began_at < at < began_at + FOLLOW_S], f"{volume} was unmounted early"
 
 
 def test_a_reboot_takes_local_instances_out_first_and_they_return_without_an_alert(machines):
@@ -74,6 +95,7 @@ def test_a_reboot_takes_local_instances_out_first_and_they_return_without_an_ale
     web1.boot()
     wait_for_states(lb, web="up", db="up")
     lb.run("test ! -s /root/alerts")
+    assert "ordering cycle" not in web1.run("journalctl _PID=1")
 
 
 @pytest.mark.soak
@@ -87,6 +109,23 @@ def test_so_does_a_reboot_during_a_boot_that_never_finishes(machines, monkeypatc
         web1.boot()
     wait_for_states(lb, web="up", db="up")
     web1.run("systemctl restart gossipd; systemctl disable hang; systemctl is-system-running | grep starting")
+    reboot_and_witness(lb, web1)
+    web1.boot()
+
+
+@pytest.mark.soak
+def test_an_absent_volume_neither_delays_the_boot_nor_cancels_the_wait(machines, monkeypatch):
+    lb, web1 = machines
+    web1.write("/etc/systemd/system/absent.service", ABSENT_DEVICE)
+    web1.write("/etc/fstab", FSTAB + ABSENT_VOLUME)
+    web1.power_off()
+    with monkeypatch.context() as patch:
+        patch.setattr(web1, "BOOTED_STATES", ("starting",))
+        web1.boot()
+    web1.write("/etc/fstab", FSTAB)
+    web1.wait("systemctl is-active multi-user.target", WITHIN_S)
+    wait_for_states(lb, web="up", db="up")
+    web1.run("systemctl list-jobs | grep 'srv-absent.mount *start *waiting'")
     reboot_and_witness(lb, web1)
     web1.boot()
 
