@@ -65,7 +65,6 @@ class DaemonState:
         self.name = section("agent").get("name", "")
         self.is_gossipd = "gossipd" in stats
         self.version = section("runtime").get("version", "")
-        self.encrypted = {"true": True, "false": False}.get(serf.get("encrypted", ""))
         self.tags = section("tags")
         self.members = numbers.get("members")
         self.failed = numbers.get("failed", 0)
@@ -78,6 +77,7 @@ class DaemonState:
 
         own = section("gossipd")
         numbers = _integers(own)
+        self.encrypted = "plaintext" not in own and {"true": True, "false": False}.get(serf.get("encrypted", ""))
         self.cluster = serf.get("cluster", "")
         self.address = own.get("advertise", "")
         self.address_reason = own.get("advertise_reason", "")

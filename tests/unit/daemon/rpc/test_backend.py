@@ -8,6 +8,7 @@ from dataclasses import fields, replace
 from types import SimpleNamespace as Fake
 
 from gossipd import __version__
+from gossipd.client.daemon_state import DaemonState
 from gossipd.config.handlers import parse_handler_spec
 from gossipd.config.schema import Config
 from gossipd.core.jobs.table import JobTable
@@ -24,6 +25,7 @@ QUIET |= {"query_timeout_s": "16", "status": "3 members"}
 def a_quiet_backend() -> Backend:
     node = Fake(name="ann", flaps=4, name_conflict="", keeps_tags=False, isolated_since=None, query_timeout_s=16.0)
     node.is_adding_members = node.has_unsent_events = False
+    node.encrypts = True
     node.address = ("10.0.0.5", 7946)
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
     node.stats = lambda: {"members": "3"}
@@ -58,6 +60,7 @@ def test_the_statistics_of_a_quiet_daemon_have_sorted_counters_and_no_conditions
 def test_each_condition_of_the_daemon_appears_in_the_statistics():
     backend = replace(a_quiet_backend(), handler_failures=lambda: {"1 user": "2"})
     vars(backend.engine.node).update(name_conflict="lost", keeps_tags=True, isolated_since=2.0, is_adding_members=True)
+    backend.engine.node.encrypts = False
     backend.address.waiting_for = "eth0"
     backend.readiness.not_ready_reason = lambda: "a join"
     backend.seeds.report = lambda with_secrets: {"db": "joined"}
@@ -66,6 +69,7 @@ def test_each_condition_of_the_daemon_appears_in_the_statistics():
     without_address = {key: value for key, value in QUIET.items() if not key.startswith("advertise")}
     assert stats["gossipd"] == without_address | {
         "name_conflict": "lost",
+        "plaintext": "true",
         "keeps_tags": "true",
         "waiting_for": "eth0",
         "isolated_s": "5",
@@ -121,3 +125,10 @@ def test_the_statistics_have_serfs_sections_for_the_runtime_and_the_handlers():
         "cpu_count": str(os.cpu_count()),
     }
     assert (stats["event_handlers"], stats["gossipd"]["isolated_s"]) == ({"user:deploy": "x.sh"}, "7")
+
+
+def test_a_node_that_has_a_key_but_sends_plaintext_is_not_encrypted():
+    backend = a_quiet_backend()
+    backend.engine.node.stats = lambda: {"encrypted": "true"}
+    for backend.engine.node.encrypts in True, False:
+        assert DaemonState(backend.stats()).encrypted is backend.engine.node.encrypts
