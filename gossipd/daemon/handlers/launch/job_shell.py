@@ -27,7 +27,7 @@ from gossipd.model.commands.shell import interpreter_of
 
 _WATCHER = r"""
 declare -a _job_text _job_run _job_pid=$$ _job_command= _job_line= _job_seen= _job_failed=0 _job_calm=0
-declare -a _job_top= _job_is_captured= _job_has_errtrace= _job_has_told=
+declare -a _job_top= _job_is_captured= _job_options= _job_has_told=
 _job_text=$(shopt -s extglob; "$BASH" -O extglob -nc "$_JOB_SCRIPT" 2>/dev/null &&
     eval "f() { :"$'\n'"$_JOB_SCRIPT"$'\n}' && declare -f f)
 _job_run=$_JOB_SCRIPT${_job_text:+$'\n\nexit'}  # After `eval`, the statuses of the last pipeline would be gone.
@@ -37,7 +37,7 @@ _job_report() {
     _job_has_told=yes
     command kill -0 "$$" && command kill -s URG "$PPID" && command printf 'gossipd: %s; %s\n' >>"/proc/$PPID/fd/2" \
         "line $_job_line of the script has failed with status $1" \
-        'if that is harmless, as for a grep without a match, write { COMMAND || true; }' || :
+        'to allow one command to fail, as for a grep without a match, write { COMMAND || true; }' || :
 }
 _job_is_news() {
     local _job_rest=${_job_text//"| $_job_command || true"} _job_end
@@ -62,9 +62,9 @@ _job_judge() {  # _job_calm becomes this shell's process ID if only a new pipeli
 }
 _job_give_way() {  # Functions and subshells must not inherit the script's own traps, unless it asks for that.
     case "${BASH_COMMAND%% *} ${BASH_COMMAND##*[\'\"]} " in
-        'set set -'*E* | 'set '*errtrace*) _job_has_errtrace=yes ;;
-        'trap '*' ERR '*) [[ $_job_has_errtrace ]] || set +E ;;
-        'trap '*' RETURN '* | 'trap '*' DEBUG '*) set +T ;;
+        'set set -'[!-]*) _job_options+=$BASH_COMMAND ;;
+        'trap '*' ERR '*) [[ $_job_options == *@(E|errtrace)* ]] || set +E ;;
+        'trap '*' RETURN '* | 'trap '*' DEBUG '*) [[ $_job_options == *@(T|functrace)* ]] || set +T ;;
     esac
 }
 _job_step() {  # Each word here slows down every command. The pattern is for `set` and `trap`.
@@ -84,8 +84,9 @@ echo() {
     if [[ ${1-} == -n ]]; then printf %b "${*:2}"; else printf '%b\n' "$*"; fi || return
 }
 """
+# The commands before the script make `_job_judge` measure the depth of its top level.
 _WATCHED = """_job_failed=0; trap _job_failed=1 URG
-bash --posix -c 'eval "$_JOB_WATCHER"; eval "_job_pid= _job_calm=0; $_job_run"' sh; exit $(($? ? $? : _job_failed))
+bash --posix -c 'eval "$_JOB_WATCHER"; eval "_job_pid= _job_calm=0; :; $_job_run"' sh; exit $(($? ? $? : _job_failed))
 """
 
 

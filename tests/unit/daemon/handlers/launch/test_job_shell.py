@@ -69,6 +69,7 @@ SUCCEEDING = [
     "f() { grep x /dev/null | wc -l; }; (n=$(f); echo $n) | cat",
     "PS4=x; n=$(grep x /dev/null | wc -l)",
     "echo 'f() { false | cat; }' >profile; . ./profile; f",
+    "for one in $(false); do :; done",
     "false & wait $! || echo on",
     r'echo "a\tb" {a,b} $# $0; echo -n x; echo -e y; echo',
     "echo 'false; false | cat; true' >profile; . ./profile",
@@ -114,6 +115,8 @@ ORDINARY = [
     'cleanup() { rm -f t; }; trap cleanup ERR EXIT; touch t; n=$(grep -c x t) || true; echo "$(false)"; ls',
     "set -eE; trap 'echo error' ERR; f() { false; }; f",
     "g() { :; }; f() { trap 'rm -f t' RETURN; echo a >t; g; cat t; }; f",
+    "set -T; trap 'echo r' RETURN; f() { :; }; f; trap - RETURN",
+    "set -o errtrace; trap 'printf error' ERR; f() { false; true; }; f",
     "kill() { echo wrong; }; false; false | cat; echo on",
     "for ((i = 0; i < 3; i++)); do case $i in 1) continue ;; esac; echo $i; done; ((i++)); echo $i",
     "diff <(seq 2) <(seq 3) | wc -l; eval 'false; echo $?'",
@@ -156,7 +159,7 @@ def test_the_output_names_the_first_failed_line_and_the_last_status_counts(tmp_p
     assert result.returncode == 3
     assert result.stderr == (
         "gossipd: line 2 of the script has failed with status 7; "
-        "if that is harmless, as for a grep without a match, write { COMMAND || true; }\n"
+        "to allow one command to fail, as for a grep without a match, write { COMMAND || true; }\n"
     )
     assert (tmp_path / "log").read_text() == ""
 
