@@ -1,6 +1,7 @@
 """Decides whether an age is exact, or only a lower bound that must be shown with "at least".
 
-A start is exact if it was seen. What a node finds when it begins to watch a member may have been so for any time.
+A start is exact if it was seen. What a node finds when it begins to watch a member, or after a stall or
+isolation of its own, may have been so for any time.
 """
 
 from __future__ import annotations
@@ -21,9 +22,12 @@ def _is_start_known(node: Node, trouble: Trouble, name: str) -> bool:
     if member is None:
         entry = node.departures.get(name)
         return traits.may_be_gone and entry is not None and entry.incarnation > 0
-    watched_s = trouble.starts.get(name, trouble.since) - member.watched_since
+    start = trouble.starts.get(name, trouble.since)
+    watched_s = start - member.watched_since
     if trouble.verdicts:  # Their member stores the start. Without a state directory, that is its own start.
         return abs(watched_s) > SETTLE_S
+    if abs(start - node.diagnosis.absent_until) <= SETTLE_S:
+        return False
     if traits.concerns_service or name == node.name:
         return watched_s > SETTLE_S
     # The rest are failures, findings of occasional tests, and the faults of a member that may have restarted unnoticed.

@@ -95,6 +95,7 @@ class Isolation:
         if self.isolated:
             self.isolated = False
             self._isolated_s += now - self.since
+            self._states.probe_history.absent_until = now
             for doubt in self._doubts:
                 doubt.end = min(doubt.end, now)
             if not self._is_announced:

@@ -28,6 +28,8 @@ STALL_WINDOW_S = 60.0
 """This process is stalling if it has stalled twice within this time."""
 STALL_S = 0.5
 """A probe timer that fires later than this shows that this process was stalled."""
+LONG_STALL_S = 5.0
+"""A single stall of this length is a trouble, and may have hidden the start of others."""
 AFTER_STALL_S = 2.0
 """For this long after a stall, failed probes are blamed on this node and are not recorded."""
 REFUTATION_MEMORY_S = 300.0
@@ -76,6 +78,7 @@ class ProbeHistory:
         self.stall_ends: deque[float] = deque((-inf, -inf), maxlen=2)
         self.last_stall_s = 0.0
         self.stalled_s = 0.0  # The sum of all stalls.
+        self.absent_until = -inf  # The end of the last long stall or isolation.
         self.late_timers = 0  # Each late timer raises this number, and each other one lowers it.
         self.outages: dict[str, deque[float]] = {}  # The start times by name. This node's outages are its isolations.
         self.last_ping_received = -inf  # The time at which any member last pinged this node.
@@ -89,6 +92,8 @@ class ProbeHistory:
             self.stall_ends.append(now)
             self.last_stall_s = late_s
             self.stalled_s += late_s
+        if late_s >= LONG_STALL_S:
+            self.absent_until = now
 
     @property
     def is_behind(self) -> bool:

@@ -15,7 +15,6 @@ from gossipd.core.diagnosis.rules.blame import MemberFinding
 from gossipd.core.diagnosis.rules.troubles import (
     FLAP_QUIET_MIN_S,
     KEY_MISMATCH_AGE_MAX_S,
-    LONG_STALL_S,
     Evidence,
     explain,
     find_troubles,
@@ -23,7 +22,7 @@ from gossipd.core.diagnosis.rules.troubles import (
 from gossipd.core.diagnosis.rules.wording import EXPLANATIONS
 from gossipd.core.swim.causes import MISSED_DEPARTURE_REASON, Cause, classify
 from gossipd.core.swim.config import VERSIONS
-from gossipd.core.swim.probe_history import STALL_WINDOW_S, ProbeHistory, ProbeResult
+from gossipd.core.swim.probe_history import LONG_STALL_S, STALL_WINDOW_S, ProbeHistory, ProbeResult
 from gossipd.core.swim.table import DEAD, Member
 from gossipd.core.wire.messages import Dead
 from gossipd.model.health.incidents import GAP_MAX_S, LENGTH_MAX_S
