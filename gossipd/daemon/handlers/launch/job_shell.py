@@ -35,7 +35,7 @@ unset _JOB_SCRIPT _JOB_WATCHER
 _job_report() {
     [[ $1 == 0 || $1 == 141 || $_job_has_told || ${BASH_SOURCE[3]-$BASH_SOURCE} != "$BASH_SOURCE" ]] && return 0
     _job_has_told=yes
-    command kill -0 "$$" && command kill -s URG "$PPID" && command printf 'gossipd: %s; %s\n' >>"/proc/$PPID/fd/2" \
+    command kill -0 "$$" && command kill -s URG "$PPID" && command printf 'gossipd: %s; %s\n' >>/proc/$PPID/fd/2 \
         "line $_job_line of the script has failed with status $1" \
         'to allow one command to fail, as for a grep without a match, write { COMMAND || true; }' || :
 }

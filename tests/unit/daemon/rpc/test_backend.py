@@ -25,7 +25,7 @@ QUIET |= {"query_timeout_s": "16", "status": "3 members"}
 def a_quiet_backend() -> Backend:
     node = Fake(name="ann", flaps=4, name_conflict="", keeps_tags=False, isolated_since=None, query_timeout_s=16.0)
     node.is_adding_members = node.has_unsent_events = False
-    node.encrypts = True
+    node.keyring = node.encrypts = True
     node.address = ("10.0.0.5", 7946)
     node.config, node.invitations = Fake(swim=Fake(cluster="prod")), Fake(counters={"b": 3})
     node.stats = lambda: {"members": "3"}
