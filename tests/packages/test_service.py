@@ -156,7 +156,8 @@ def test_a_job_starts_in_its_users_home_fails_with_a_step_before_a_pipe_and_keep
     web1, web2, _ = cluster.machines.values()
     homes = {"root": "/root", "ann": "/home/ann"}
     web1.run("useradd -m ann && mkdir /anns")  # Only root's `ls` fails.
-    web1.write("/etc/gossipd/jobs.toml", "".join(map(JOB.format, homes)))
+    plain = '[[job]]\nname = "plain"\nschedule = "@yearly"\nrun = "#!/bin/bash\\n[[ -e keyring ]] || pwd"\n'
+    web1.write("/etc/gossipd/jobs.toml", "".join(map(JOB.format, homes)) + plain)
     try:
         install_cronsim(web1)
         web1.run("systemctl reload gossipd")
@@ -166,8 +167,11 @@ def test_a_job_starts_in_its_users_home_fails_with_a_step_before_a_pipe_and_keep
             web2.wait(f"gossipctl jobs | grep '^{user}_dump  *{state} '", WAIT_S)
             assert web1.run(f"cd {homes[user]} && stat -c %U dump") == f"{user}\n"
 
+        web1.run("gossipctl jobs run plain")
+        assert web1.wait("gossipctl jobs output plain | grep /", WAIT_S) == "/var/lib/gossipd/jobs\n"
+
         output = web2.run("gossipctl jobs output root_dump")
-        assert fnmatch(output, "ls: */roots*\ngossipd: line 1 * status 2\nroot\n"), output
+        assert fnmatch(output, "ls: */roots*\ngossipd: line 1 * status 2; to allow *\nroot\n"), output
         web1.run("systemctl restart gossipd-handlers")
         assert [web2.run(f"gossipctl jobs output {user}_dump") for user in homes] == [output, "ann\n"]
 
