@@ -226,3 +226,7 @@ def test_an_unseen_start_is_kept_even_beside_a_copy_that_has_passed_through_vers
     stored = encoded(Incident("x", 5, 0, 1, 0, facts))
     earlier = stored.replace(b',"may_be_older":[1]', b"")
     assert earlier != stored and merged(stored, earlier).open[0].facts == merged(earlier, stored).open[0].facts == facts
+    ledger = merged(stored)
+    before = ledger.incidents
+    ledger.merge(earlier)
+    assert ledger.incidents is before, "each exchange with such a member would rewrite the file"
