@@ -1,5 +1,6 @@
 """Counts operations, for tests of costs that must not depend on the machine."""
 
+import gc
 import sys
 
 
@@ -12,6 +13,7 @@ def lines_run(function, *arguments) -> int:
         count += event == "line"
         return trace if frame.f_globals.get("__name__", "").startswith("gossipd.") else None
 
+    gc.collect()  # The finalizers of earlier garbage would count if a collection began during the call.
     previous = sys.gettrace()
     sys.settrace(trace)
     try:
