@@ -168,7 +168,8 @@ def test_a_job_starts_in_its_users_home_fails_with_a_step_before_a_pipe_and_keep
             assert web1.run(f"cd {homes[user]} && stat -c %U dump") == f"{user}\n"
 
         web1.run("gossipctl jobs run plain")
-        assert web1.wait("gossipctl jobs output plain | grep /", WAIT_S) == "/var/lib/gossipd/jobs\n"
+        web1.wait("gossipctl jobs | grep '^plain  *succeeded '", WAIT_S)
+        assert web1.run("gossipctl jobs output plain") == "/var/lib/gossipd/jobs\n"
 
         output = web2.run("gossipctl jobs output root_dump")
         assert fnmatch(output, "ls: */roots*\ngossipd: line 1 * status 2; to allow *\nroot\n"), output
